@@ -10,7 +10,7 @@ use crate::support::ctl::Ctl;
 use crate::support::machines::{Machines, Secret};
 use crate::support::offline::{ctl, outcome, text};
 use crate::support::wire::{Exchange, ask, get};
-use crate::support::{Cluster, Member, find_client, free_addr, require_quorate, wait_for};
+use crate::support::{Cluster, Member, Options, find_client, free_addr, require_quorate, wait_for};
 
 const RECOVERED: &str = "forcing a new cluster";
 
@@ -155,6 +155,22 @@ fn restarted_member_explains_itself_and_lets_calls_wait() {
     assert_eq!(waiting.status(), 200);
     calling.join().unwrap().unwrap();
     assert_eq!(ctl(&url, "get a").unwrap(), "");
+}
+
+#[test]
+fn recovery_with_only_a_password_points_to_the_offline_command() {
+    require_quorate();
+    let mut cluster = Cluster::start_with(2, &Options::steady(&["--bcrypt-cost=4"]));
+    let all = cluster.endpoints();
+    for words in ["user add root:word", "auth enable", "--user=root:word endpoint health"] {
+        ctl(&all, words).unwrap();
+    }
+    cluster.members[1].kill();
+    for user in ["", "--user=root:word "] {
+        let words = format!("{user}--command-timeout=1s cluster recover --force --wait=1h");
+        let refusal = ctl(&all, &words).unwrap_err();
+        assert!(refusal.contains("`quorate utl recover`"), "{refusal}");
+    }
 }
 
 #[test]

@@ -86,10 +86,14 @@ async fn read(client: &Client) -> Option<StatusCode> {
 
 /// Asks the chosen member to recover, and returns it if it has agreed.
 async fn request<'a>(args: &Arguments, views: &'a Views) -> Result<&'a View, Obstacle> {
+    let chosen = choose(args, views);
+    if chosen.is_err() && views.failed.iter().any(|failed| failed.needs_login) {
+        return Err(Obstacle::Final(format!("a member asks for a user; {LOGIN_ADVICE}")));
+    }
     if views.are_all_refused() {
         return Err(Obstacle::Final("all endpoints refuse this client".to_owned()));
     }
-    let view = choose(args, views).map_err(Obstacle::Passing)?;
+    let view = chosen.map_err(Obstacle::Passing)?;
     let name = &view.status.leaderless_name;
     let command = if args.force { "recover-by-force" } else { "recover" };
     let unknown = |why: &str| {

@@ -18,8 +18,9 @@ const HEAD_START: Duration = Duration::from_millis(100);
 /// Time in which a machine has asked all others, also those that are silent.
 const ASKING_MAX: Duration = Duration::from_secs(4);
 
-pub(super) const LOGIN_ADVICE: &str =
-    "a password works only with a leader, so use --secret-file, or root's certificate";
+pub(super) const LOGIN_ADVICE: &str = "a password works only with a leader, so use --secret-file, \
+    or root's certificate. Without TLS, the member's log and /readyz say what it waits for, and \
+    `quorate utl recover` recovers it while it is stopped";
 
 /// The answer of one endpoint.
 pub(super) struct View {
@@ -32,6 +33,8 @@ pub(super) struct NoView {
     pub(super) why: String,
     /// Whether another attempt would end in the same way.
     is_final: bool,
+    /// Whether it is a member that shows its status only to a user.
+    pub(super) needs_login: bool,
 }
 
 /// The answers of all endpoints in their order, or only the first one that has a leader.
@@ -86,9 +89,9 @@ impl Views {
             let outcome = match ask(&client, session).await {
                 Ok(status) if has_leader(&status) => return Some(View { client, status }),
                 Ok(status) => Ok(View { client, status }),
-                Err(NoView { why, is_final }) => {
+                Err(failed) => {
                     let endpoint: String = client.endpoints().collect();
-                    Err(NoView { why: format!("{endpoint}: {why}"), is_final })
+                    Err(NoView { why: format!("{endpoint}: {}", failed.why), ..failed })
                 }
             };
             others.borrow_mut().push((place, outcome));
@@ -124,29 +127,39 @@ impl Views {
     }
 }
 
+impl NoView {
+    const fn passing(why: String) -> Self {
+        Self { why, is_final: false, needs_login: false }
+    }
+
+    const fn lasting(why: String) -> Self {
+        Self { why, is_final: true, needs_login: false }
+    }
+}
+
 async fn ask(client: &Client, session: &Session) -> Result<QuorateClusterStatus, NoView> {
     let within = session.globals.command_timeout;
     let Ok(answer) = timeout(within, client.cluster_page("status")).await else {
-        return Err(NoView { why: format!("no answer within {within:?}"), is_final: false });
+        return Err(NoView::passing(format!("no answer within {within:?}")));
     };
-    let why = match answer {
+    let (why, needs_login) = match answer {
         Ok(status) => return Ok(status),
-        Err(PageError::Unreachable(why)) => return Err(NoView { why, is_final: false }),
-        Err(PageError::OtherSecret(why)) => return Err(NoView { why, is_final: true }),
+        Err(PageError::Unreachable(why)) => return Err(NoView::passing(why)),
+        Err(PageError::OtherSecret(why)) => return Err(NoView::lasting(why)),
         Err(PageError::Refused(StatusCode::FORBIDDEN, why)) if why.starts_with("etcdserver: ") => {
-            format!("{why}; {LOGIN_ADVICE}")
+            (format!("{why}; {LOGIN_ADVICE}"), true)
         }
         Err(PageError::Refused(StatusCode::FORBIDDEN, why)) if why.ends_with("a client port") => {
-            return Err(NoView { why, is_final: true });
+            return Err(NoView::lasting(why));
         }
-        Err(other) => other.to_string(),
+        Err(other) => (other.to_string(), false),
     };
     let calling = async {
         client.introduce().await?;
         client.send(Some(within), &QuorateClusterRequest::default()).await
     };
     calling.await.map_err(|error| match error {
-        CallError::Late => NoView { why, is_final: false },
-        error => NoView { is_final: !error.is_lost(), why: explain(error).text },
+        CallError::Late => NoView { why, is_final: false, needs_login },
+        error => NoView { is_final: !error.is_lost(), why: explain(error).text, needs_login },
     })
 }
