@@ -31,6 +31,8 @@ use crate::transport::peers::SharedLife;
 pub(crate) struct Progress {
     life: Mutex<Weak<SharedLife>>,
     pub(crate) recovery: Recovery,
+    /// Whether the machine of a removed member waits for space on its disk.
+    pub(crate) needs_space: AtomicBool,
 }
 
 impl Progress {
@@ -66,10 +68,11 @@ impl MachinePages {
         let mut status = QuorateClusterStatus::default();
         status.leaderless_name.clone_from(&self.name);
         status.secret_fingerprints = self.dialer.secret_fingerprints();
-        status.next = format!(
-            "waits until {} can lock its data directory: stop any other process that uses it",
-            self.name
-        );
+        let awaited = match self.progress.needs_space.load(Ordering::Relaxed) {
+            true => "has space for a new member: free or enlarge its disk",
+            false => "can lock its data directory: stop any other process that uses it",
+        };
+        status.next = format!("waits until {} {awaited}", self.name);
         status
     }
 

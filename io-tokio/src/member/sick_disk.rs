@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_core::autopilot::FormerCluster;
@@ -37,7 +38,9 @@ pub(super) fn lock(settings: &Settings, opening: &Opening) -> Result<DataDir, St
         if has_member || !settings.has_join() || !set_aside::was_removed(&settings.data_dir) {
             return locked;
         }
-        let Err(error) = check_space(settings, opening) else { return locked };
+        let space = check_space(settings, opening);
+        opening.progress.needs_space.store(space.is_err(), Ordering::Relaxed);
+        let Err(error) = space else { return locked };
         if opening.stop.borrow().is_some() {
             return Err(StorageFault::new("the start was cancelled"));
         }

@@ -60,6 +60,7 @@ fn full_disk(role: Role) {
     disk.fill_until(0);
     machines[SICK].spawn();
     machines[SICK].wait_for_log("joins again once it has space");
+    machines.wait_for_next(SICK, "has space for a new member");
     disk.make_room();
     assert_joins_again(&machines, &old_id);
 }
