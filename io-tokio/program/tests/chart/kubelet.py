@@ -22,7 +22,8 @@ NAMESPACE = "namespaces/default"
 # No other image can be pulled.
 IMAGE = "quorate:latest"
 RESTART_SECONDS = 3
-VOLUMES = 30
+# No volume is used twice, so these must last for the claims of all stories together.
+VOLUMES = 64
 
 
 def read_secret(name: str) -> dict[str, bytes]:
