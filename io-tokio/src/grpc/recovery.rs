@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use quorate_core::auth::AuthStore;
-use quorate_core::backup::unattended::end_beyond;
+use quorate_core::backup::unattended::{self, Obstacle, end_beyond};
+use quorate_core::backup::{Inventory, Wanted};
 use quorate_core::error::Refusal;
 use quorate_core::ids::MemberId;
 use quorate_proto::etcdserverpb::QuorateClusterStatus;
@@ -35,6 +36,8 @@ const PROMISE_TIME: Duration = Duration::from_secs(120);
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Time limit of listing the backup.
 const LIST_MAX: Duration = Duration::from_secs(20);
+const KEEP_OR_GIVE_UP: &str = "To keep those writes, move this member's data away, and start all \
+    machines with --restore-from. To give them up, add --force";
 
 /// The promise that one run of a member has given, and its own recovery.
 #[derive(Debug, Default)]
@@ -60,6 +63,27 @@ impl Recovery {
         *promised = Some((member, Instant::now()));
         Ok(())
     }
+}
+
+/// Refuses unless a restore, too, would go on from the timeline with this ID.
+fn check_newest_timeline(backup: &Inventory, id: u64) -> Result<(), String> {
+    let Some(own) = backup.in_order().into_iter().rfind(|timeline| timeline.id == id) else {
+        return Err(format!(
+            "--backup-url lacks this member's timeline {id:016x}, so its backup may be elsewhere, \
+             and newer. Check that location. To go on, add --force"
+        ));
+    };
+    let request =
+        unattended::Request { wanted: Wanted::Newest, timeline: Some(own), given_up: None };
+    let Err(Obstacle::Superseded { later, last, .. }) = unattended::choose(request, backup, backup)
+    else {
+        return Ok(());
+    };
+    Err(format!(
+        "a cluster has gone on without this member in timeline {later}, up to revision {}. \
+         {KEEP_OR_GIVE_UP}",
+        last.revision
+    ))
 }
 
 impl ServiceContext {
@@ -112,12 +136,11 @@ impl ServiceContext {
             format!("the backup may be newer, and cannot be read: {why}. To go on, add --force")
         })?;
         let view = self.core.view().await.map_err(|_| "this member has stopped")?;
+        check_newest_timeline(&listed, view.facts().timeline)?;
         let revision = view.kv().revision().get();
         let Some(end) = end_beyond(&listed, view.facts().timeline, revision) else { return Ok(()) };
         Err(format!(
-            "this member has revision {revision}, but the backup has {}. To keep those writes, \
-             move this member's data away, and start all machines with --restore-from. To give \
-             them up, add --force",
+            "this member has revision {revision}, but the backup has {}. {KEEP_OR_GIVE_UP}",
             end.revision
         ))
     }

@@ -299,8 +299,20 @@ fn survivor_that_is_older_than_the_backup_is_recovered_only_by_force() {
     put(&machines, backup.path(), "newer");
     (0..2).for_each(|at| machines.wipe(at));
     (0..3).for_each(|at| machines[at].spawn());
-    let refusal = machines.secret.ctl(&machines[2], "cluster recover").unwrap_err();
-    assert!(refusal.contains("but the backup has"), "{refusal}");
+    let expect_refusal = |reason: &str| {
+        let refusal = machines.secret.ctl(&machines[2], "cluster recover").unwrap_err();
+        assert!(refusal.contains(reason), "{refusal}");
+    };
+    expect_refusal("but the backup has");
+    let mut successor = restoring(1, backup.path());
+    back_up_to(&mut successor, backup.path());
+    successor.start(&[0]);
+    put(&successor, backup.path(), "newest");
+    successor.wipe(0);
+    expect_refusal("has gone on without this member");
+    fs::remove_dir_all(backup.path()).unwrap();
+    fs::create_dir(backup.path()).unwrap();
+    expect_refusal("lacks this member's timeline");
     machines.ctl(2, "cluster recover --force");
     assert_eq!(value(&machines, 2), "old");
 }
