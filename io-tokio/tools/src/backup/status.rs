@@ -110,7 +110,9 @@ pub(super) fn describe(contents: &Contents, catalog: &Catalog) -> String {
     }
     lines.push(match contents.has_heartbeats() {
         true => format!("true until {}", time::show_with_age(contents.last().time_ms)),
-        false => "no heartbeats: an earlier release wrote it".into(),
+        false => "no heartbeats: an earlier release wrote it, or they are lost; its last objects \
+                  may be missing"
+            .into(),
     });
     lines.extend(problems(contents, catalog).into_iter().map(|problem| format!("fault {problem}")));
     lines.iter().map(|line| format!("  {line}\n")).collect()
