@@ -24,8 +24,8 @@ use crate::command_line::{Failure, print};
 use crate::past::is_json;
 
 const BAR_WIDTH: u64 = 60;
-const NO_BASE: &str = "it has no whole base, so none of its states can be restored. If its cluster is gone, remove \
-     its folder";
+const NO_BASE: &str = "it has no whole base, so none of its states can be restored. If its \
+    cluster is gone, remove its folder";
 
 /// Operands and flags of `status`.
 #[derive(Args, Debug)]
@@ -134,7 +134,7 @@ fn bar(spans: &[Span]) -> Option<String> {
     Some((0..BAR_WIDTH).map(sign).collect())
 }
 
-/// Objects that are damaged, are lost, or are mixed. A timeline without a span always has a problem.
+/// Objects that are damaged, are lost, or are mixed. A timeline without a span is never sound.
 pub(super) fn problems(contents: &Contents, catalog: &Catalog) -> Vec<String> {
     let stranded = catalog.stranded().map(|_| catalog.spans.last());
     let lost = contents.before_losses(catalog).into_iter().map(Some).chain(stranded);
