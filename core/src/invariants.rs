@@ -1,11 +1,37 @@
-//! The cost of checking invariants.
+//! The two kinds of invariants, and the cost of checking them.
 //!
 //! A structure that keeps two things in step has a method `check_invariants`, which panics if they
 //! disagree. The simulator and tests call those of each machine after every drain. A server calls
 //! none, so its program does not contain them.
+//!
+//! A method `check_batch` runs in every build, before a batch for the log or the store is emitted.
+//! It visits only that batch, and its fault halts the member. No input and no stored data may be
+//! able to cause that fault.
 
+use core::fmt::Display;
+
+use crate::error::StorageFault;
 use crate::rng::{mix, sample_below};
 use crate::time::{Duration, Time, Wake};
+
+/// Returns the fault of a broken invariant, with this text, unless the condition holds.
+macro_rules! require {
+    ($condition:expr, $($text:tt)+) => {
+        if !$condition {
+            return Err($crate::invariants::broken(format_args!($($text)+)));
+        }
+    };
+}
+pub(crate) use require;
+
+/// The fault with which a member halts instead of writing.
+#[cold]
+pub(crate) fn broken(what: impl Display) -> StorageFault {
+    StorageFault::new(alloc::format!(
+        "an invariant is broken: {what}; the member stopped before it wrote that: start it again, \
+         and report this message as a bug"
+    ))
+}
 
 /// A check of at most this many items runs after every step.
 const ITEMS_PER_STEP: u64 = 8;

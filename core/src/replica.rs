@@ -392,8 +392,8 @@ impl Replica {
         }
     }
 
-    /// Refills the empty output queue. Returns whether it holds anything now.
-    fn refill_outputs(&mut self) -> bool {
+    /// Refills the empty output queue.
+    fn refill_outputs(&mut self) -> Result<(), StorageFault> {
         // Announce the role first: it must be known before a proposal is reported as dropped.
         self.announce_role("");
         self.flush_proposals();
@@ -404,7 +404,7 @@ impl Replica {
         self.run_failover();
         self.watch_lag();
         let room = self.backlog.room(self.node.applied(), self.node.emitted());
-        let work = self.node.take_work(room);
+        let work = self.node.take_work(room)?;
         self.announce_role("");
         if let Some(work) = work {
             self.emit(work);
@@ -414,10 +414,7 @@ impl Replica {
             self.awaits_snapshot = true;
             self.tell_state(ToState::TakeSnapshot);
         }
-        if let Err(fault) = self.pointers().check_order() {
-            self.halt(fault);
-        }
-        !self.outputs.is_empty()
+        self.pointers().check_order()
     }
 
     fn emit(&mut self, mut work: Work) {
@@ -519,8 +516,10 @@ impl Replica {
         }
     }
 
+    /// Stops for good. The outputs of the faulty step reach neither the disk nor a peer.
     fn halt(&mut self, fault: StorageFault) {
         self.is_halted = true;
+        self.outputs.clear();
         self.outputs.push_back(ReplicaOutput::Halt(fault));
     }
 }
@@ -569,8 +568,11 @@ impl Machine for Replica {
     }
 
     fn poll_output(&mut self) -> Option<ReplicaOutput> {
-        if self.outputs.is_empty() && (self.is_halted || !self.refill_outputs()) {
-            return None;
+        if self.outputs.is_empty()
+            && !self.is_halted
+            && let Err(fault) = self.refill_outputs()
+        {
+            self.halt(fault);
         }
         self.outputs.pop_front()
     }

@@ -172,6 +172,8 @@ pub struct State {
 #[derive(Debug, Default)]
 struct AppliedBatch {
     writes: Vec<Write>,
+    /// The revision that the store has once all earlier batches are written.
+    revision_before: Revision,
     has_applied: bool,
     has_new_conf_state: bool,
     has_new_view: bool,
@@ -183,8 +185,8 @@ struct AppliedBatch {
 }
 
 impl AppliedBatch {
-    fn of_opened_store() -> Self {
-        Self { has_new_view: true, has_new_facts: true, ..Self::default() }
+    fn of_opened_store(revision_before: Revision) -> Self {
+        Self { revision_before, has_new_view: true, has_new_facts: true, ..Self::default() }
     }
 }
 
@@ -236,7 +238,7 @@ impl State {
             integrity,
             compactor: AutoCompactor::new(config, replicated.kv.revision(), now),
             snapshot,
-            applied_batch: AppliedBatch::of_opened_store(),
+            applied_batch: AppliedBatch::of_opened_store(replicated.kv.revision()),
             batches: 0,
             batches_in_flight: VecDeque::new(),
             stored_revision: replicated.kv.revision(),
@@ -402,7 +404,7 @@ impl State {
         self.batches_in_flight.clear();
         self.stored_revision = self.replicated.kv.revision();
         self.snapshot = snapshot;
-        self.applied_batch = AppliedBatch::of_opened_store();
+        self.applied_batch = AppliedBatch::of_opened_store(self.stored_revision);
         self.compact_at = self.replicated.kv.is_compacting().then_some(self.now);
         if self.compact_at.is_none() {
             self.release_physical(self.replicated.kv.compacted());

@@ -47,6 +47,7 @@ mod hash;
 mod history_reads;
 #[doc(hidden)]
 pub mod index;
+mod invariants;
 mod key_metadata;
 pub(crate) mod listing;
 pub(crate) mod range;

@@ -22,6 +22,7 @@
 //! - A read barrier is reached when a quorum has answered a heartbeat sent after it. Which
 //!   followers `read_quorum.rs` asks affects only the latency.
 //! - Log positions keep the order of `pointers.rs` after every input.
+//! - Each batch for the log keeps the rules of `invariants.rs`.
 //! - No message of a peer makes the crate panic: `message.rs` refuses it before.
 //! - The same inputs give the same outputs: random numbers are derived from keys, and the contents
 //!   of hash sets are sorted.
@@ -40,6 +41,7 @@ pub(crate) mod failover;
 pub(crate) mod fitness;
 pub(crate) mod full_disks;
 pub(crate) mod hints;
+mod invariants;
 pub(crate) mod log;
 pub(crate) mod lost_data;
 pub(crate) mod message;

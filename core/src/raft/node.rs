@@ -30,6 +30,7 @@ use self::membership::has_change;
 pub(crate) use self::snapshots::CutRule;
 use super::confchange::{self, ConfHistory};
 use super::election_timeout::ElectionTimeouts;
+use super::invariants::WrittenLog;
 use super::log::{Log, Point};
 use super::message::{
     ValidationContext, encode_message, export_entry, export_hard_state, export_snapshot,
@@ -493,18 +494,21 @@ impl Node {
     }
 
     /// Takes out the work to do, with at most `commits_max` committed entries.
-    pub(crate) fn take_work(&mut self, commits_max: usize) -> Option<Work> {
+    pub(crate) fn take_work(&mut self, commits_max: usize) -> Result<Option<Work>, StorageFault> {
         self.step_early_reads();
         if !self.node.has_ready() {
-            return None;
+            return Ok(None);
         }
+        let last = LogIndex(self.node.store().last_index());
+        let before = WrittenLog { hard_state: self.written, last, emitted: self.emitted };
         self.node.mut_store().limit_commits(commits_max);
         let mut ready = self.call(|node| node.ready());
         self.node.mut_store().limit_commits(usize::MAX);
         let work = self.read_ready(&mut ready);
+        before.check_batch(&work)?;
         self.node.advance_append_async(ready);
         self.note_changes(&work.committed);
-        Some(work)
+        Ok(Some(work))
     }
 
     /// Converts a `Ready`, and adds its entries to the log, where the crate reads them.

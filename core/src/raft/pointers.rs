@@ -1,9 +1,8 @@
 //! Positions in one member's log, and the order they must always keep.
 
-use alloc::format;
-
 use crate::error::StorageFault;
 use crate::ids::LogIndex;
+use crate::invariants::require;
 
 /// Positions in the log; each is the last entry that its description applies to.
 ///
@@ -35,10 +34,8 @@ impl Pointers {
         let main =
             [self.purged, self.snapshot, self.stored, self.applied, self.committed, self.accepted];
         let local = [self.applied, self.persisted, self.accepted];
-        if main.is_sorted() && local.is_sorted() {
-            return Ok(());
-        }
-        Err(StorageFault::new(format!("log positions out of order: {self:?}")))
+        require!(main.is_sorted() && local.is_sorted(), "log positions out of order: {self:?}");
+        Ok(())
     }
 }
 

@@ -159,3 +159,30 @@ impl Replica {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use bytes::Bytes;
+
+    use crate::ids::LogIndex;
+    use crate::in_memory::Cluster;
+    use crate::machine::Machine as _;
+    use crate::member::ReplicaOutput;
+    use crate::time::Duration;
+
+    #[test]
+    fn leader_with_a_broken_invariant_neither_writes_nor_sends_its_entry() {
+        let mut cluster = Cluster::new(3, |_| ());
+        cluster.advance(Duration::from_secs(5));
+        let leader = cluster.leader().unwrap();
+        let replica = &mut cluster.member(leader).replica;
+        assert!(replica.node.propose([Bytes::from_static(b"entry")].into_iter()));
+        replica.stored = LogIndex(1_000);
+
+        let outputs = Vec::from_iter(core::iter::from_fn(|| replica.poll_output()));
+        let [ReplicaOutput::Halt(fault)] = &outputs[..] else { panic!("{outputs:?}") };
+        assert!(fault.what.starts_with("an invariant is broken: log positions"), "{fault}");
+    }
+}

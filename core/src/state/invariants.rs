@@ -258,3 +258,32 @@ impl State {
         self.announcer.check_invariants(timer, due.as_ref());
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use crate::ids::{LeaseId, MemberId};
+    use crate::in_memory::Cluster;
+    use crate::invariants::broken;
+    use crate::machine::Machine as _;
+    use crate::member::{StateInput, StateOutput, ToState};
+    use crate::storage::Entry;
+    use crate::time::Duration;
+
+    #[test]
+    fn state_that_lost_a_row_halts_without_a_batch_or_a_backup() {
+        let mut cluster = Cluster::new(1, |config| config.has_backup = true);
+        cluster.advance(Duration::from_secs(1));
+        let state = &mut cluster.member(MemberId(1)).state;
+        state.replicated.kv.writer().put(&"k".into(), &"v".into(), LeaseId(0));
+        let applied = state.snapshot_metadata();
+        let entry = Entry { index: applied.index.next(), term: applied.term, ..Entry::default() };
+        let committed = ToState::Committed { entries: Vec::from([entry]) };
+        state.handle(state.now, StateInput::FromReplica(committed));
+
+        let outputs = Vec::from_iter(core::iter::from_fn(|| state.poll_output()));
+        let [StateOutput::Halt(fault)] = &outputs[..] else { panic!("{outputs:?}") };
+        assert_eq!(*fault, broken("the store gets revision 1, but memory has 2"));
+    }
+}

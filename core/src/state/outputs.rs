@@ -33,6 +33,9 @@ impl State {
         self.announce();
         self.propose_change();
         self.send_batch();
+        if self.is_halted {
+            return;
+        }
         self.run_or_fence(|this| this.hub.step(this.now, this.replicated.kv.now()));
         if self.integrity.is_fenced() {
             return self.collect_fenced_outputs();
@@ -70,6 +73,14 @@ impl State {
             return;
         }
         let mut writes = core::mem::take(&mut self.applied_batch.writes);
+        let revision = self.replicated.kv.revision();
+        let before = core::mem::replace(&mut self.applied_batch.revision_before, revision);
+        if let Err(fault) = self.replicated.kv.check_batch(before, &writes) {
+            // The backup would store the same rows.
+            self.backup_feed = None;
+            self.outputs.clear();
+            return self.halt(fault);
+        }
         let has_new_conf_state = core::mem::take(&mut self.applied_batch.has_new_conf_state);
         writes.append(&mut self.replicated.rows_due);
         let full = core::iter::from_fn(|| self.replicated.kv.poll_key_metadata());
@@ -88,7 +99,6 @@ impl State {
             self.applied_batch.bytes_since_sync = 0;
         }
         let sync = is_sync_due.then(|| progress.metadata.clone());
-        let revision = self.replicated.kv.revision();
         self.batches += 1;
         let (epoch, number) = (self.epoch, self.batches);
         self.batches_in_flight.push_back(BatchInFlight { number, revision, sync, finished });

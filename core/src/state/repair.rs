@@ -158,6 +158,9 @@ impl State {
         if let CorruptionReason::Differs(index) = corruption {
             self.applied_batch.writes.push(fenced_row(Some(index)));
             self.send_batch();
+            if self.is_halted {
+                return;
+            }
         }
         let why = match &corruption {
             CorruptionReason::Differs(index) => {
