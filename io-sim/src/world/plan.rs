@@ -20,6 +20,7 @@ mod calls;
 mod faults;
 mod generate;
 pub(super) mod implied;
+mod insisting;
 mod limits;
 mod load;
 mod machines;

@@ -73,6 +73,17 @@ fn draw_rest(rng: &mut Rng) -> u64 {
 /// A fault of this kind and those that go with it, each with its delay.
 fn draw_fault(kind: Fault, nodes: u64, rng: &mut Rng) -> Vec<(u64, Fault)> {
     let (node, rest) = (rng.below(nodes), draw_rest(rng));
+    draw_fault_of(kind, node, nodes, rest, rng)
+}
+
+/// Draws what is left open once the machine and the duration are chosen.
+pub(super) fn draw_fault_of(
+    kind: Fault,
+    node: u64,
+    nodes: u64,
+    rest: u64,
+    rng: &mut Rng,
+) -> Vec<(u64, Fault)> {
     let outputs_max = 1 << rng.below(6);
     let outputs = rng.below(outputs_max);
     let (frozen, way) = (rng.flag(), *rng.pick(Direction::ALL) as u64);
@@ -126,16 +137,27 @@ fn others(set: u64, nodes: u64) -> u64 {
     ((1 << nodes) - 1) & !set
 }
 
+/// The ways to cut one machine off: in both directions, outbound, and inbound.
+pub(super) fn cuts_of_one(node: u64, nodes: u64, rest: u64) -> [Fault; 3] {
+    let one = 1 << node;
+    [
+        cut_off(one, nodes, rest),
+        Cut { from: one, to: others(one, nodes), both: NO, rest },
+        Cut { from: others(one, nodes), to: one, both: NO, rest },
+    ]
+}
+
 fn draw_partition(node: u64, nodes: u64, rest: u64, rng: &mut Rng) -> Vec<(u64, Fault)> {
     let (one, half) = (1 << node, rng.below(others(0, nodes)));
     if rng.one_in(6) {
         let flap = (rest / 10).max(MILLISECOND);
         return (0..5).map(|n| (2 * n * flap, cut_off(one, nodes, flap))).collect();
     }
+    let [both_ways, outbound, inbound] = cuts_of_one(node, nodes, rest);
     let partitions = [
-        cut_off(one, nodes, rest),
-        Cut { from: one, to: others(one, nodes), both: NO, rest },
-        Cut { from: others(one, nodes), to: one, both: NO, rest },
+        both_ways,
+        outbound,
+        inbound,
         cut_off(half, nodes, rest),
         // One member is a bridge between the halves.
         Cut { from: half & !one, to: others(half | one, nodes), both: YES, rest },

@@ -43,6 +43,7 @@ pub(super) enum Stream {
     Clients,
     Limits,
     BadDays,
+    Insisting,
 }
 
 impl Stream {

@@ -5,6 +5,7 @@ use quorate_core::tight_limits::TightLimit;
 
 use super::faults::is_loss;
 use super::generate::{Stream, UPKEEP_MS, bit, draw_times};
+use super::insisting::{self, is_insisting};
 use super::limits::has_limits;
 use super::machines::has_join;
 use super::numbers::{ForkWay, NEW_ID, NO, YES};
@@ -21,9 +22,12 @@ impl Schedule {
     /// The schedule of a seed, which also chooses the members and seconds that are not given.
     pub fn draw(seed: u64, nodes: Option<u64>, seconds: Option<u64>) -> Self {
         let rng = &mut Stream::Size.rng(seed);
-        let shape = match has_join(seed) {
-            true => draw_size_with_join(nodes, seconds, rng),
-            false => draw_size(nodes, seconds, rng),
+        let shape = if is_insisting(seed) {
+            insisting::draw_size(nodes, seconds, rng)
+        } else if has_join(seed) {
+            draw_size_with_join(nodes, seconds, rng)
+        } else {
+            draw_size(nodes, seconds, rng)
         };
         let mut plan = Plan::draw(seed, shape);
         // A light load must reach the quota, too. The keys that it keeps must still fit.
@@ -54,6 +58,9 @@ impl Schedule {
         schedule.add_clients(&mut Stream::Clients.rng(seed));
         if has_join(seed) {
             schedule.add_bad_days(&mut Stream::BadDays.rng(seed));
+        }
+        if is_insisting(seed) {
+            schedule.add_insisting_fault(&mut Stream::Insisting.rng(seed));
         }
         if has_limits(seed) {
             schedule.add_limits();
