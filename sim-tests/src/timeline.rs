@@ -17,6 +17,7 @@ mod dumps;
 mod events;
 mod faults;
 mod labels;
+mod origin;
 mod read;
 mod recorded;
 mod requests;
@@ -33,6 +34,7 @@ pub(crate) use dumps::reword;
 pub use events::EventLog;
 pub use faults::random_faults;
 pub use labels::Names;
+pub use origin::explain;
 pub use summary::Summary;
 
 use crate::failure::{Account, Failure};

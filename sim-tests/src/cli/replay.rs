@@ -10,8 +10,9 @@ use quorate_io_sim::world::plan::schedule_key;
 use super::chosen::Chosen;
 use super::recording::RecordingArgs;
 use super::{columns, say, write_file};
-use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
+use quorate_sim_tests::failure::{Failure, Found, check_schedule};
 use quorate_sim_tests::scenario::Scenario;
+use quorate_sim_tests::timeline::explain;
 
 #[derive(Debug, Args)]
 #[command(mut_arg("seed", |seed| seed.required_unless_present("recording")))]
@@ -49,8 +50,8 @@ pub(super) fn replay<S: Scenario>(args: &ReplayArgs) -> Result<Found, io::Error>
     let (report, failure) = check_schedule::<S>(&schedule, args.once, lines);
     // The run may have gone on for long after the wrong event.
     let failed_at = failure.as_ref().and_then(Failure::at);
-    let account = failed_at
-        .map(|_| observe_schedule::<S>(&schedule, if args.trace { usize::MAX } else { 0 }));
+    let account =
+        failed_at.map(|_| explain::<S>(&schedule, if args.trace { usize::MAX } else { 0 }));
     let trace = account.as_ref().map_or(&report.recording.lines, |account| &account.lines);
     let end = trace.partition_point(|line| failed_at.is_none_or(|at| line.at <= at));
     for line in columns::draw(&trace[end.saturating_sub(lines)..end], plan.shape.nodes as usize) {

@@ -4,9 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_sim_tests::failure::{Found, observe_schedule};
+use quorate_sim_tests::failure::Found;
 use quorate_sim_tests::scenario::Scenario;
-use quorate_sim_tests::timeline::draw;
+use quorate_sim_tests::timeline::{draw, explain};
 
 use super::chosen::Chosen;
 use super::recording::RecordingArgs;
@@ -36,7 +36,7 @@ pub(super) fn show<S: Scenario>(args: &ShowArgs) -> Result<Found, io::Error> {
         return Err(about(&path, "the page would replace the schedule: give --write another name"));
     }
     let schedule = args.chosen.load::<S>()?;
-    let (account, plan) = (observe_schedule::<S>(&schedule, usize::MAX), schedule.plan);
+    let (account, plan) = (explain::<S>(&schedule, usize::MAX), schedule.plan);
     write_file(&path, &draw(&plan, &account))?;
     if let Some(failure) = &account.failure {
         say(&format!("seed {}: {}", plan.seed, failure.text));

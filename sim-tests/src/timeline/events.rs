@@ -21,6 +21,7 @@ use serde::{Serialize, Serializer};
 
 use super::dumps::spaced;
 use super::labels::{Names, relabel};
+use super::origin::Origin;
 use super::requests::{auth_words, describe_subjects, entry_words, in_words};
 use super::subjects::{Keys, Subject};
 use crate::history::{Call, Detail, Reply};
@@ -69,6 +70,9 @@ pub(super) struct Event {
     /// Whether the violation is about this event.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_target: bool,
+    /// Whether this event made the state wrong.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_origin: bool,
     #[serde(rename = "members", serialize_with = "serialize_members")]
     pub(super) subjects: BTreeSet<Subject>,
     #[serde(skip)]
@@ -90,8 +94,22 @@ impl Event {
     pub(super) fn new(at: u64, kind: Kind, who: String, what: String) -> Self {
         let (result, full) = (String::new(), String::new());
         let (subjects, keys) = (BTreeSet::new(), Vec::new());
-        let (to, row, txn, is_target) = (None, None, None, false);
-        Self { at, to, row, kind, who, what, result, full, is_target, subjects, keys, txn }
+        let (to, row, txn, is_target, is_origin) = (None, None, None, false, false);
+        Self {
+            at,
+            to,
+            row,
+            kind,
+            who,
+            what,
+            result,
+            full,
+            is_target,
+            is_origin,
+            subjects,
+            keys,
+            txn,
+        }
     }
 
     /// The time of the outcome of a call, or else of the event.
@@ -130,6 +148,7 @@ struct Disk {
 pub struct EventLog {
     pub(super) events: Vec<Event>,
     pub(super) written: Vec<Written>,
+    pub(super) origin: Option<Origin>,
     /// The setup of the run, in words.
     pub(super) setup: Vec<String>,
     /// Clients that are workers, watchers or lease clients; then comes the operator.

@@ -3,9 +3,11 @@
 use bytes::Bytes;
 use prost::Message;
 use quorate_core::Request;
+use quorate_core::storage::{Entry, EntryKind};
 use quorate_io_sim::world::observe::Operation;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
+use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 
 use super::dumps::reword;
 use super::events::{Event, Kind};
@@ -46,6 +48,25 @@ pub(super) fn entry_words(data: &Bytes) -> String {
         Some(call) => Detail::SHORT.call(&call),
         None => request_words(&request),
     }
+}
+
+/// The request or the membership change of an entry.
+pub(super) fn content_words(entry: &Entry) -> String {
+    let change = match entry.kind {
+        EntryKind::Normal => return entry_words(&entry.data),
+        EntryKind::ConfChange => ConfChange::decode(entry.data.clone()).ok(),
+        EntryKind::ConfChangeV2 => None,
+    };
+    let Some(change) = change else { return "a membership change".to_owned() };
+    let context: serde_json::Value = serde_json::from_slice(&change.context).unwrap_or_default();
+    let verb = match change.r#type() {
+        ConfChangeType::ConfChangeAddNode if context["isPromote"] == true => "promote",
+        ConfChangeType::ConfChangeAddNode => "add",
+        ConfChangeType::ConfChangeAddLearnerNode => "add the learner",
+        ConfChangeType::ConfChangeRemoveNode => "remove",
+        ConfChangeType::ConfChangeUpdateNode => "update",
+    };
+    format!("{verb} member {:x}", change.node_id)
 }
 
 /// The one request that the message contains.

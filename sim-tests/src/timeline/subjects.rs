@@ -49,6 +49,20 @@ pub(super) fn named_in(text: &str) -> Vec<Subject> {
     words.windows(2).filter_map(subject).collect()
 }
 
+/// The times that a sentence names at `now`, in milliseconds: "at 12.345 s", or "for 80 ms".
+pub(super) fn times_in(text: &str, now: u64) -> Vec<u64> {
+    let words = Vec::from_iter(text.split([' ', ',', ':', ';', '(', ')']));
+    let time = |pair: &[&str]| match *pair {
+        [span, "ms"] => now.checked_sub(span.parse().ok()?),
+        [time, "s"] => {
+            let (seconds, fraction) = time.split_once('.')?;
+            format!("{seconds}{fraction:0<3.3}").parse().ok()
+        }
+        _ => None,
+    };
+    words.windows(2).filter_map(time).collect()
+}
+
 /// Keys from the first up to the second, as in etcd's requests: an empty end means one key, and a
 /// zero byte all that follow.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +94,7 @@ mod tests {
             [Subject::Call(7), Subject::Member(13), Subject::Entry(11), Subject::Term(2)];
         assert_eq!(named_in(text), expected);
         assert_eq!(named_in("since the compaction to 9"), [Subject::Compaction(9)]);
+        assert_eq!(times_in("since 1.5 s, and for 80 ms", 3_000), [1_500, 2_920]);
     }
 
     #[test]

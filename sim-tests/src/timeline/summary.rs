@@ -3,12 +3,11 @@
 //!
 //! The last of these events is the wrong one. The violation names calls, entries, revisions, leases
 //! or members. Events that concern these, or the same keys, matter most. Faults and elections fill
-//! up the rest.
+//! up the rest. The events that [made the state wrong](super::origin) are always there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use quorate_core::storage::EntryKind;
 use quorate_io_sim::world::Plan;
 use serde::Serialize;
 
@@ -16,7 +15,8 @@ use super::contrast::{Contrast, excerpt, split_contrast};
 use super::events::{Event, EventLog, Kind, Written, serialize_members};
 use super::faults;
 use super::labels::{Names, relabel};
-use super::subjects::{Keys, Subject, named_in};
+use super::origin::{Origin, seconds};
+use super::subjects::{Keys, Subject, named_in, times_in};
 use crate::failure::Failure;
 use crate::history::Detail;
 
@@ -28,6 +28,8 @@ const ALIKE_MAX: usize = 3;
 
 /// Weight from which on the violation is about an event, and not just about its member or term.
 const CENTRAL: usize = 300;
+/// Weight of an event at a time that the violation names.
+const DATED: usize = 600;
 
 /// Oracles that object to the memory of one member, which no event shows.
 const ABOUT_MEMORY: [&str; 2] = ["panic", "twin"];
@@ -74,7 +76,9 @@ impl Summary {
         let named = named_in(objection);
         let member = named.iter().find_map(Subject::member);
         let mut subjects = BTreeSet::from_iter(named);
+        let origin = log.origin.as_ref().map(Origin::sentence);
         if let Some(applied) = member.and_then(|member| log.applied(member))
+            && origin.is_none()
             && ABOUT_MEMORY.contains(&oracle)
         {
             // A panic may interrupt the next entry.
@@ -96,11 +100,14 @@ impl Summary {
             }
             None => objection_event(moment, member, oracle),
         };
-        let events = choose(events, Event { is_target: true, ..target }, &subjects, oracle);
+        log.origin.iter().for_each(|origin| origin.highlight(&mut events, &log.written));
+        subjects.extend(origin.iter().flat_map(|sentence| named_in(sentence)));
+        let events = choose(events, Event { is_target: true, ..target }, &subjects, failure);
         let random_faults = plan.map(|plan| faults::random_faults(&plan.fault_profile));
         let setup = [log.setup.join(", "), random_faults.unwrap_or_default().join(", ")];
         let mut facts: Vec<_> = SETUP_LABELS.into_iter().zip(setup).collect();
         facts.retain(|(_, text)| !text.is_empty());
+        facts.extend(origin.map(|sentence| ("Origin", sentence)));
         facts.extend(compare(objection, oracle));
         let headline = match split_contrast(objection) {
             Some(Contrast { subject, .. }) if oracle == "twin" => subject.to_owned(),
@@ -133,14 +140,18 @@ impl fmt::Display for Summary {
         let width = self.events.iter().map(|event| event.who.chars().count()).max().unwrap_or(0);
         let mut short = self.clone();
         short.shorten((WIDTH - MARGIN - 2).saturating_sub(width).max(EVENT_CHARS_MIN));
-        let events =
-            short.events.iter().map(|Event { at, who, what, result, is_target, .. }| {
-                let (sign, at) = if *is_target { ('>', self.moment) } else { (' ', *at) };
+        let events = short.events.iter().map(
+            |Event { at, who, what, result, is_target, is_origin, .. }| {
+                let (sign, at) = match (is_target, is_origin) {
+                    (true, _) => ('>', self.moment),
+                    (false, true) => ('!', *at),
+                    (false, false) => (' ', *at),
+                };
                 let arrow = if result.is_empty() { "" } else { " -> " };
-                let seconds = format!("{}.{:03}", at / 1_000_000, at / 1_000 % 1_000);
-                let columns = format!("{sign}{seconds:>9} s  {who:<width$}  ");
+                let columns = format!("{sign}{:>9} s  {who:<width$}  ", seconds(at));
                 wrap(columns, &format!("{what}{arrow}{result}"))
-            });
+            },
+        );
         let facts = self.facts.iter().map(|(label, text)| {
             let room = if SETUP_LABELS.contains(label) { SETUP_CHARS_MAX } else { usize::MAX };
             wrap(format!("{label:>12}: "), &excerpt(text, 0, room))
@@ -251,10 +262,7 @@ fn writes(written: &[Written], subjects: &BTreeSet<Subject>) -> Vec<Event> {
             continue;
         }
         let (index, term) = (write.entry.index, write.entry.term);
-        let content = match write.entry.kind {
-            EntryKind::Normal => super::requests::entry_words(&write.entry.data),
-            EntryKind::ConfChange | EntryKind::ConfChangeV2 => "a membership change".to_owned(),
-        };
+        let content = super::requests::content_words(&write.entry);
         let what = format!("writes entry {index} of term {term}: {content}");
         let mut event = Event::new(write.at, Kind::Member, format!("member {member}"), what);
         event.subjects.extend([subject, Subject::Member(member.0), Subject::Term(term.0)]);
@@ -297,18 +305,28 @@ fn choose(
     mut events: Vec<Event>,
     target: Event,
     subjects: &BTreeSet<Subject>,
-    oracle: &str,
+    failure: &Failure,
 ) -> Vec<Event> {
-    let named = |event: &Event| shared_weight(event, subjects);
+    let (oracle, times) = (failure.oracle, times_in(failure.objection(), target.end() / 1_000));
+    let is_named = |at: u64| times.iter().any(|time| time.abs_diff(at / 1_000) <= 1);
+    let named = |event: &Event| {
+        let is_dated = is_named(event.at) || is_named(event.end());
+        shared_weight(event, subjects) + if is_dated { DATED } else { 0 }
+    };
     // Other watches are no cause.
-    events.retain(|event| target.kind != Kind::Watch || !is_other_watch(event, &target));
+    events.retain(|event| {
+        event.is_origin || target.kind != Kind::Watch || !is_other_watch(event, &target)
+    });
     let member = target.subjects.iter().find_map(Subject::member).map(Subject::Member);
     events.push(target);
     let is_nearby = |event: &Event| member.is_some_and(|member| event.subjects.contains(&member));
     let own = (0..events.len()).rev().filter(|place| is_nearby(&events[*place]));
-    let own_count = if ABOUT_MEMORY.contains(&oracle) { 1 + LAST_EVENTS } else { 0 };
+    let has_origin = events.iter().any(|event| event.is_origin);
+    let own_count = if ABOUT_MEMORY.contains(&oracle) && !has_origin { 1 + LAST_EVENTS } else { 0 };
     let last_own: Vec<usize> = own.take(own_count).collect();
-    let is_needed = |place: usize| events[place].is_target || last_own.contains(&place);
+    let is_needed = |place: usize| {
+        events[place].is_target || events[place].is_origin || last_own.contains(&place)
+    };
     let keys: Vec<Keys> = events
         .iter()
         .filter(|event| named(event) >= CENTRAL)
@@ -427,6 +445,8 @@ fn rule(oracle: &str) -> &'static str {
         "failover" => "a healthy cluster replaces a killed leader at once, and follows priorities",
         "prompt" => "a calm cluster responds in the time that its messages and syncs take",
         "rest" => "a cluster without calls has done its duties, and sends only heartbeats",
+        "cause" => "each refusal, election, alarm and delay has a cause in the world",
+        "at-rest" => "a cluster that is left alone does its duties, and equals a fresh copy",
         "replies" => "a member responds to each call once and in time",
         "catch-up" => "a turn that serves a call catches at most one watch up",
         "facts" => "the status and the metrics that a member publishes are true",

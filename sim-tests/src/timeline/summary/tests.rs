@@ -1,6 +1,10 @@
 //! Summaries of made-up events and violations.
 
+use prost::Message as _;
+use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::storage::{Entry, EntryKind};
 use quorate_proto::etcdserverpb::{self as pb, request_op, response_op};
+use quorate_proto::raftpb::ConfChange;
 
 use super::*;
 use crate::failure::Found;
@@ -114,4 +118,35 @@ fn a_violation_says_what_was_due() {
 fn long_objection_is_wrapped_and_keeps_its_end() {
     let text = summary(Vec::new(), "raft", &format!("{}end", "word ".repeat(200))).to_string();
     assert!(text.lines().all(|line| line.len() <= WIDTH) && text.ends_with(" end"), "{text}");
+}
+
+#[test]
+fn entry_that_made_the_state_wrong_is_marked_long_before_the_failure() {
+    let context = r#"{"isPromote":true}"#.into();
+    let data = ConfChange { node_id: 4, context, ..<_>::default() }.encode_to_vec().into();
+    let entry = Entry { index: LogIndex(9), kind: EntryKind::ConfChange, data, ..<_>::default() };
+    let mut log = EventLog::default();
+    log.written.push(Written { at: 1_500_000, member: MemberId(2), entry });
+    log.events = later_faults();
+    let (times, what) = (1_000_000..=2_000_000, "a row is missing".to_owned());
+    log.origin = Some(Origin::State { times, entries: vec![9], member: Some(2), what });
+    let text = "Correctness, agreement, at 30.000000000s: member 2 differs".to_owned();
+    let failure = Failure { seed: 1, found: Found::Wrong, oracle: "agreement", text };
+    let text = Summary::new(None, &log, &failure, 0).to_string();
+    let first = "!    2.000 s  member 2  applies entry 9: promote member 4";
+    assert_eq!(text.lines().next(), Some(first));
+    assert!(text.contains("Origin: from 2.000 s on, after entry 9: a row is missing"), "{text}");
+}
+
+#[test]
+fn event_at_a_time_that_the_objection_names_is_told() {
+    let mut events = later_faults();
+    events.insert(0, event(2, Kind::Minor, &[], "resumes"));
+    let summary = summary(events, "cause", "the last cause ended at 2.000 s, too early");
+    assert_eq!(words(&summary)[0], "resumes");
+}
+
+/// More faults than a summary has room for.
+fn later_faults() -> Vec<Event> {
+    (10..29).map(|at| event(at, Kind::Fault, &[], &at.to_string())).collect()
 }
