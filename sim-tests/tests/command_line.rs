@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 /// An empty folder of this test.
 fn folder(name: &str) -> PathBuf {
@@ -60,6 +60,34 @@ fn run_without_time_checks_one_seed() {
     let result = fs::read_to_string(folder.join("result")).unwrap();
     let result: serde_json::Value = serde_json::from_str(&result).unwrap();
     assert_eq!(result["seeds"], 1);
+}
+
+#[test]
+fn signal_ends_a_run_with_its_report_and_without_success() {
+    for (signal, code) in [("TERM", 143), ("INT", 130)] {
+        let folder = folder(signal);
+        let words = "run --minutes 3 --calm --seconds 1 --once --junit junit --json json";
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-sim"));
+        command.current_dir(&folder).args(words.split(' ')).stdout(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        // The files are emptied once the signals are caught.
+        while !folder.join("json").exists() && child.try_wait().unwrap().is_none() {
+            std::thread::yield_now();
+        }
+        let kill = format!("kill -{signal} {}", child.id());
+        assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
+
+        let output = child.wait_with_output().unwrap();
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(output.status.code(), Some(code), "{said}");
+        assert!(said.contains(&format!("SIG{signal} has ended the run early")), "{said}");
+        let [junit, json] =
+            ["junit", "json"].map(|name| fs::read_to_string(folder.join(name)).unwrap());
+        assert!(junit.contains(&format!("<error message=\"ended by SIG{signal}\"/>")), "{junit}");
+        let json: serde_json::Value = serde_json::from_str(&json).unwrap();
+        assert_eq!(json["exit_code"], code);
+        assert_eq!(json["signal"], format!("SIG{signal}"));
+    }
 }
 
 #[test]

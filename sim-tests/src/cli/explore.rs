@@ -18,7 +18,7 @@ use super::failures::{Failures, Group};
 use super::parallel::{lock, run_until};
 use super::reports::{Case, Result as Outcome};
 use super::watchdog::{self, Usage, watch};
-use super::{invocation, say, say_error, write_file};
+use super::{invocation, say, say_error, signals, write_file};
 use quorate_sim_tests::failure::{Failure, Found, check_schedule, observe_schedule};
 use quorate_sim_tests::mutation::{Rarities, WithProbes, mutate};
 use quorate_sim_tests::scenario::Scenario;
@@ -34,7 +34,7 @@ Examples:
 
 Exit codes: 0 no failure, or known ones only; 1 a wrong answer; 2 invalid arguments; 3 something did
 not happen in time; 4 a crash; 5 two runs of one seed differ. The first failure that is not known
-decides.";
+decides. SIGINT and SIGTERM end the run after its present seeds, with 130 or 143 if none failed.";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -203,6 +203,7 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
         say_error("warning: this shard has no seed, because there are more shards than seeds");
     }
     let failures = Failures::new(args.known.as_deref())?;
+    signals::catch()?;
     // A wrong path shows now, and a run that is killed leaves no result of an earlier one.
     args.junit.iter().chain(&args.json).try_for_each(|path| write_file(path, ""))?;
     let bar = progress(total);
@@ -227,7 +228,7 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
         if bar.is_hidden() {
             each_minute.say(|| progress_line(&lock(&sum), total));
         }
-        failed && !args.keep_going
+        failed && !args.keep_going || signals::received().is_some()
     });
     bar.finish_and_clear();
     let cpu = match (began_cpu, cpu_time()) {
@@ -278,7 +279,8 @@ impl Sum {
             first_seed: args.start,
             wall_seconds: wall.as_secs(),
             simulated_seconds: self.simulated_ns / 1_000_000_000,
-            exit_code: self.failures.found() as u8,
+            exit_code: signals::exit_code(self.failures.found()),
+            signal: signals::received(),
             cases: cases.collect::<std::io::Result<_>>()?,
         })
     }
@@ -294,6 +296,9 @@ fn say_failures(args: &RunArgs, outcome: &Outcome<'_>) {
         } else {
             say(&format!("seed {seed}: {text}\n{summary}\nreproduce with: {command}"));
         }
+    }
+    if let Some(signal) = outcome.signal {
+        say(&format!("{signal} has ended the run early"));
     }
     let new = outcome.cases.iter().find(|case| !case.is_known);
     if new.is_none() {
@@ -329,7 +334,7 @@ fn explore<S: Scenario>(
         return lock(sum).failures.add(failure, None);
     }
     let Some(moment) = lock(sum).rarities.add(&report.observer.0) else { return false };
-    for number in 0..args.mutations {
+    for number in (0..args.mutations).take_while(|_| signals::received().is_none()) {
         let mutation = mutate(&schedule, moment, number);
         let work = || check_schedule::<WithProbes<S>>(&mutation, true, 0).1;
         let name = format!("mutation {number} of seed {seed}");

@@ -3,7 +3,7 @@
 //!
 //! A failure prints the command that reproduces it, and sets the exit code: 0 no failure, 1 a wrong
 //! answer, 2 invalid arguments, 3 something did not happen in time, 4 a panic, 5 two runs of one
-//! seed differ.
+//! seed differ. A signal before any failure gives 130 or 143.
 
 mod checker;
 mod chosen;
@@ -27,6 +27,7 @@ mod replay;
 mod reports;
 mod show;
 mod shrink;
+mod signals;
 mod warnings;
 mod watchdog;
 
@@ -49,6 +50,7 @@ Exit codes:
   3  something did not happen in time
   4  a member crashed, or broke an invariant in its code
   5  two runs of one seed differ
+  130, 143  SIGINT or SIGTERM came before any failure
 
 First steps:
   quorate-sim run --seeds 1000    Run seeds until one fails.
@@ -135,7 +137,7 @@ pub(crate) fn main<S: Scenario>() -> ExitCode {
         say_error(&error.to_string());
         Found::BadUsage
     });
-    ExitCode::from(found as u8)
+    ExitCode::from(signals::exit_code(found))
 }
 
 /// Prints a line to stdout. Write errors are ignored: a closed pipe is not a failure.

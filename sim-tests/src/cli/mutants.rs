@@ -23,7 +23,7 @@ use clap::Args;
 use quorate_sim_tests::failure::Found;
 use quorate_sim_tests::planted::Checkout;
 
-use super::{invocation, say, say_error};
+use super::{invocation, say, say_error, signals};
 use score::Trial;
 
 /// Seconds of processor time after which a run is ended. The slowest seeds need a tenth of that.
@@ -61,9 +61,13 @@ pub(super) fn measure(args: &MutantsArgs) -> io::Result<Found> {
     say_error(&format!("sample {number}: building {count} of {all} mutants, for some minutes"));
     let (binary, mutants) = sources.build_sample(&checkout, number, count)?;
     let run = |seed, on: &[usize]| run_trial(&binary, seed, on);
-    let scores = score::score_all(mutants.len(), args.seeds, args.jobs, &run)?;
+    signals::catch()?;
+    let (scores, seeds) = score::score_all(mutants.len(), args.seeds, args.jobs, &run)?;
     say(&report::table(&mutants, &scores));
-    say(&report::totals(&scores, args.seeds));
+    say(&report::totals(&scores, seeds));
+    if let Some(signal) = signals::received() {
+        say(&format!("{signal} has ended the run early: later seeds may notice more"));
+    }
     say(&format!("the same sample again: {} mutants --sample {number}", invocation::program()));
     say(&format!("one mutant and seed:   {} trial SEED MUTANT", binary.display()));
     Ok(Found::Nothing)
@@ -79,5 +83,9 @@ fn run_trial(binary: &Path, seed: u64, on: &[usize]) -> io::Result<Option<Trial>
         .args(on.iter().map(ToString::to_string))
         .stdin(Stdio::null())
         .output()?;
+    // The signal may have ended the child, too, which says nothing about its mutants.
+    if signals::received().is_some() {
+        return Err(io::ErrorKind::Interrupted.into());
+    }
     Ok(serde_json::from_slice(&output.stdout).ok())
 }

@@ -24,22 +24,29 @@ pub(super) struct Result<'a> {
     pub(super) wall_seconds: u64,
     pub(super) simulated_seconds: u64,
     pub(super) exit_code: u8,
+    /// The signal that has ended the run early.
+    pub(super) signal: Option<&'a str>,
     pub(super) cases: Vec<Case<'a>>,
 }
 
 impl Result<'_> {
     /// One test case for all seeds together, and one for each distinct failure. Known failures are
-    /// skipped.
+    /// skipped. The first case has an error if the run was cut short.
     pub(super) fn junit(&self) -> String {
         let known = self.cases.iter().filter(|case| case.is_known).count();
         let (tests, failures) = (1 + self.cases.len(), self.cases.len() - known);
         let Self { seeds, first_seed, wall_seconds, .. } = self;
+        let (errors, end) = match self.signal {
+            Some(signal) => (1, format!("><error message=\"ended by {signal}\"/></testcase>")),
+            None => (0, "/>".to_owned()),
+        };
         let mut xml = format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
              <testsuites>\n<testsuite name=\"quorate-sim\" tests=\"{tests}\" \
-             failures=\"{failures}\" errors=\"0\" skipped=\"{known}\" time=\"{wall_seconds}\">\n\
+             failures=\"{failures}\" errors=\"{errors}\" skipped=\"{known}\" \
+             time=\"{wall_seconds}\">\n\
              <testcase classname=\"quorate-sim\" name=\"{seeds} seeds from {first_seed}\" \
-             time=\"{wall_seconds}\"/>\n"
+             time=\"{wall_seconds}\"{end}\n"
         );
         for case in &self.cases {
             let (name, text) = (escape(case.signature), escape(case.text));
@@ -76,6 +83,7 @@ impl Result<'_> {
             "wall_seconds": self.wall_seconds,
             "simulated_seconds": self.simulated_seconds,
             "exit_code": self.exit_code,
+            "signal": self.signal,
             "failures": self.cases.iter().map(case).collect::<Vec<_>>(),
         });
         format!("{result:#}\n")
@@ -120,6 +128,7 @@ mod tests {
             wall_seconds: 9,
             simulated_seconds: 6_000,
             exit_code: 1,
+            signal: None,
             cases: vec![case("new", false), case("old", true)],
         }
     }

@@ -7,14 +7,16 @@ use std::time::Instant;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_io_sim::world::Schedule;
-use quorate_sim_tests::failure::{Failure, Found, observe_schedule};
+use quorate_sim_tests::failure::{Failure, Found};
 use quorate_sim_tests::scenario::Scenario;
 use quorate_sim_tests::shrink::shrink_schedule;
+use quorate_sim_tests::timeline::explain;
 
 use super::checker::{Checker, ends_process};
 use super::chosen::Chosen;
 use super::each_minute::EachMinute;
-use super::{about, invocation, planted, say, say_error, write_file};
+use super::watchdog::watch;
+use super::{about, invocation, planted, say, say_error, signals, write_file};
 
 #[derive(Debug, Args)]
 pub(super) struct ShrinkArgs {
@@ -41,24 +43,33 @@ pub(super) fn shrink<S: Scenario>(args: &ShrinkArgs) -> Result<Found, io::Error>
         say(&format!("seed {} does not fail: nothing to shrink", schedule.plan.seed));
         return Ok(Found::Nothing);
     };
+    signals::catch()?;
+    say(&format!("before  {}", sizes(&schedule)));
     let differs = first.found == Found::Difference;
     let bar = progress(args.runs);
     let began = Instant::now();
     let each_minute = EachMinute::start();
-    let (mut last, mut error) = (first.clone(), Ok(()));
+    let (mut smallest, mut last, mut error) = (schedule.clone(), first.clone(), Ok(()));
     let mut fails = |smaller: &Schedule| {
         bar.inc(1);
         if bar.is_hidden() {
             each_minute
                 .say(|| format!("{} of {} runs: {}", bar.position(), args.runs, bar.message()));
         }
-        let checked = checker.check(smaller, !differs).map_err(|it| error = Err(it)).ok()?;
+        let checked = checker.check(smaller, !differs);
+        // The signal may have ended the checker, too, so its last verdict does not count.
+        if let Some(signal) = signals::received() {
+            bar.finish_and_clear();
+            say(&format!("after   {}\nseed {}: {}", sizes(&smallest), first.seed, last.text));
+            exit_early(args, &smallest, &last, signal);
+        }
+        let checked = checked.map_err(|it| error = Err(it)).ok()?;
         let (failure, ended_at) = checked.filter(|(failure, _)| failure.resembles(&first))?;
         bar.set_message(sizes(smaller));
-        last = failure;
+        (smallest, last) = (smaller.clone(), Failure { seed: first.seed, ..failure });
         Some(last.at().unwrap_or(ended_at))
     };
-    let shrunk = shrink_schedule(schedule.clone(), args.runs, &mut fails);
+    let shrunk = shrink_schedule(schedule, args.runs, &mut fails);
     bar.finish_and_clear();
     error?;
     let Some((shrunk, setup)) = shrunk else {
@@ -69,34 +80,46 @@ pub(super) fn shrink<S: Scenario>(args: &ShrinkArgs) -> Result<Found, io::Error>
     };
     let small = Schedule::new(shrunk.plan, setup);
     let seconds = began.elapsed().as_secs();
-    say(&format!("before  {}", sizes(&schedule)));
     say(&format!("after   {}", sizes(&small)));
     say(&format!("runs    {}, {seconds} s", shrunk.runs));
     say(&format!("seed {}: {}", first.seed, last.text));
-    if !ends_process(&last)
-        && let Some(summary) = observe_schedule::<S>(&small, 0).summary(&small.plan)
-    {
-        say(&summary.to_string());
+    if !ends_process(&last) {
+        let work = || explain::<S>(&small, 0).summary(&small.plan);
+        // An earlier check of a faulty member may never end.
+        let stuck = |_, _| exit_early(args, &small, &last, "The watchdog");
+        watch("summary".into(), work, stuck).inspect(|summary| say(&summary.to_string()));
     }
-    let path = keep(args, &small, &Failure { seed: first.seed, ..last.clone() })?;
+    let path = keep(args, &small, &last)?;
     if shrunk.is_cut_short {
-        let quoted = |it: Option<&std::ffi::OsStr>| {
-            invocation::quote(
-                &it.filter(|it| !it.is_empty()).unwrap_or(".".as_ref()).to_string_lossy(),
-            )
-        };
-        say(&format!(
-            "\nThe limit of {} runs ended this; the schedule may become smaller. To go on:\n\
-             {} shrink --schedule {} --folder {} --name {} --runs {}",
-            args.runs,
-            invocation::program(),
-            quoted(Some(path.as_os_str())),
-            quoted(path.parent().map(Path::as_os_str)),
-            quoted(path.file_stem()),
-            args.runs.max(1).saturating_mul(2),
-        ));
+        say_how_to_go_on(args, &path, &format!("The limit of {} runs", args.runs));
     }
     Ok(last.found)
+}
+
+/// Saves the smallest schedule so far, and ends the process.
+fn exit_early(args: &ShrinkArgs, schedule: &Schedule, failure: &Failure, reason: &str) -> ! {
+    let path = keep(args, schedule, failure).unwrap_or_else(|error| {
+        say_error(&error.to_string());
+        std::process::exit(Found::BadUsage as i32)
+    });
+    say_how_to_go_on(args, &path, reason);
+    std::process::exit(failure.found as i32)
+}
+
+fn say_how_to_go_on(args: &ShrinkArgs, path: &Path, reason: &str) {
+    let quoted = |part: Option<&std::ffi::OsStr>| {
+        let part = part.filter(|part| !part.is_empty()).unwrap_or(".".as_ref());
+        invocation::quote(&part.to_string_lossy())
+    };
+    say(&format!(
+        "\n{reason} ended this; the schedule may become smaller. To go on:\n\
+         {} shrink --schedule {} --folder {} --name {} --runs {}",
+        invocation::program(),
+        quoted(Some(path.as_os_str())),
+        quoted(path.parent().map(Path::as_os_str)),
+        quoted(path.file_stem()),
+        args.runs.max(1).saturating_mul(2),
+    ));
 }
 
 /// Saves the schedule and prints the test. Returns the schedule's path.

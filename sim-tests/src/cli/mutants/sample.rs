@@ -10,7 +10,7 @@ use quorate_sim_tests::planted::Checkout;
 
 use super::sites::{self, Site};
 
-/// Files and folders of `core/src` that no server runs.
+/// Files and folders of `core/src` that no server runs, or that only check invariants.
 const LEFT_OUT: [&str; 10] = [
     "canonical",
     "in_memory",

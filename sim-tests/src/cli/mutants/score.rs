@@ -50,8 +50,14 @@ struct Scores<'a> {
     run: &'a Run<'a>,
 }
 
-/// Returns the score of each mutant after these seeds.
-pub(super) fn score_all(count: usize, seeds: u64, jobs: u64, run: &Run) -> io::Result<Vec<Score>> {
+/// Returns the score of each mutant after these seeds, and the number of seeds that were begun.
+/// A run that is interrupted ends the measure early.
+pub(super) fn score_all(
+    count: usize,
+    seeds: u64,
+    jobs: u64,
+    run: &Run,
+) -> io::Result<(Vec<Score>, u64)> {
     let all = Scores { scores: Mutex::new(vec![Score::NotReached; count]), run };
     let (each_minute, done, error) = (EachMinute::start(), AtomicU64::new(0), Mutex::new(None));
     run_until(jobs, 0..seeds, |seed| {
@@ -64,7 +70,8 @@ pub(super) fn score_all(count: usize, seeds: u64, jobs: u64, run: &Run) -> io::R
         });
         failed
     });
-    lock(&error).take().map_or_else(|| Ok(lock(&all.scores).clone()), Err)
+    let error = lock(&error).take().filter(|error| error.kind() != io::ErrorKind::Interrupted);
+    error.map_or_else(|| Ok((lock(&all.scores).clone(), done.into_inner())), Err)
 }
 
 impl Scores<'_> {
@@ -135,9 +142,19 @@ mod tests {
         use Score::{Missed, NotReached, Noticed, Reached, Unchanged, Unreported};
         let noticed = Noticed(3, "raft".into());
         assert_eq!(
-            score_all(7, 5, 1, &run).unwrap(),
+            score_all(7, 5, 1, &run).unwrap().0,
             [NotReached, Reached, Unchanged, Missed(2), Unreported(1), noticed, Unchanged]
         );
+    }
+
+    #[test]
+    fn interrupted_measure_keeps_its_scores() {
+        let interrupted = |seed, on: &[usize]| match seed {
+            3 => Err(io::ErrorKind::Interrupted.into()),
+            _ => run(seed, on),
+        };
+        let (scores, seeds) = score_all(7, 9, 1, &interrupted).unwrap();
+        assert_eq!((&scores[3], &scores[5], seeds), (&Score::Missed(2), &Score::Unchanged, 4));
     }
 
     #[test]
