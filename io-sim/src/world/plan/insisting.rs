@@ -23,6 +23,8 @@ use crate::world::rng::Rng;
 /// Durations of a repeated fault, in tenths of the election timeout. They lie on both sides of a
 /// follower's tolerance, of the time after which a disk counts as stalled, and of an election.
 const FAULT_TENTHS: [u64; 8] = [2, 4, 7, 7, 9, 15, 30, 60];
+/// That duration for a slow disk, which shows only after many writes.
+const SLOW_TENTHS: u64 = 60;
 /// Times between two such faults, in the same unit. They are shorter than a lease.
 const GAP_TENTHS: [u64; 5] = [5, 15, 30, 30, 50];
 /// That time for a preferred member, which leads again only after its probation.
@@ -33,9 +35,9 @@ const QUOTA_BYTES: u64 = 64 << 10;
 const LARGE_KEYS: u64 = 16;
 
 const STALL: Fault = StallDisk { node: 0, rest: 0 };
+const SLOW: Fault = SlowDisk { node: 0, percent: 0, rest: 0 };
 /// Faults of a member that goes on answering, so that no timeout of Raft deals with them.
-const SICK_DISKS: [Fault; 4] =
-    [STALL, STALL, FillDisk { node: 0, rest: 0 }, SlowDisk { node: 0, percent: 0, rest: 0 }];
+const SICK_DISKS: [Fault; 4] = [STALL, STALL, FillDisk { node: 0, rest: 0 }, SLOW];
 /// Faults that find the leader by themselves.
 const AT_LEADER: [Fault; 3] = [
     CrashLeader { outputs: 0, rest: 0 },
@@ -132,20 +134,25 @@ impl Schedule {
     }
 
     fn add_repeated_fault(&mut self, target: Target, rng: &mut Rng) {
-        let Self { plan, setup } = self;
-        let (nodes, machines) = (plan.shape.nodes, plan.machines() as u64);
-        let tenth = plan.shape.election_ms * MILLISECOND / 10;
-        let (victim, rest) = (rng.below(nodes), *rng.pick(&FAULT_TENTHS) * tenth);
-        let mut gap = *rng.pick(&GAP_TENTHS) * tenth;
+        let (nodes, machines) = (self.plan.shape.nodes, self.plan.machines() as u64);
+        let victim = rng.below(nodes);
         if target == Target::Preferred {
-            setup.retain(|part| !matches!(part, Setup::LeaderPriority { .. }));
-            setup.push(Setup::LeaderPriority { node: victim, priority: 1 });
-            gap = PROBATION_TENTHS * tenth;
+            self.prefer(victim);
         }
         let kind = match target {
             Target::Leader => *rng.pick(&AT_LEADER),
             Target::One => *rng.pick(Fault::KINDS),
+            // Storage is what machines share most often.
+            Target::AllTogether if rng.one_in(3) => STALL,
+            Target::Reinstated if rng.one_in(2) => *rng.pick(&[STALL, SLOW]),
             _ => draw_lasting_kind(rng),
+        };
+        let plan = &mut self.plan;
+        let tenth = plan.shape.election_ms * MILLISECOND / 10;
+        let rest = tenth * if kind == SLOW { SLOW_TENTHS } else { *rng.pick(&FAULT_TENTHS) };
+        let gap = match target {
+            Target::Preferred => PROBATION_TENTHS * tenth,
+            _ => *rng.pick(&GAP_TENTHS) * tenth,
         };
         // The period is no multiple of the members' timers, so that it meets each of their phases.
         let (first, period) = (draw_start(plan, rng).max(gap), rest + gap + rng.below(tenth));
@@ -170,6 +177,15 @@ impl Schedule {
             // An idle member would not notice its disk.
             plan.add_call(at, ClientCall::Put { key: 0, lease: NO_LEASE, flags: 0 }, rng);
         }
+    }
+
+    fn prefer(&mut self, node: u64) {
+        let Self { plan: Plan { shape, fault_profile, .. }, setup } = self;
+        setup.retain(|part| !matches!(part, Setup::LeaderPriority { .. }));
+        setup.push(Setup::LeaderPriority { node, priority: 1 });
+        // Several probations must fit into the run. An election timeout needs ten round trips.
+        shape.election_ms = (10 * 2 * fault_profile.peer_us / 1_000).max(500);
+        shape.heartbeat_ms = 100;
     }
 
     /// One fault lasts for 10 to 60 seconds, at a minority that often includes the leader.
@@ -222,6 +238,8 @@ const fn disturbs_members(setup: &Setup) -> bool {
     match setup {
         Aim { .. } | Reorder { .. } | AlterDigest { .. } | EtcdCutOff {} => true,
         EmptyFounder { .. } | RestoreFrom { .. } => true,
+        // Some of these requests move leadership.
+        WrongRequests {} => true,
         // Members have fast failover without this part, too.
         FastFailover { chance } => *chance > 0,
         _ => setup.operated_at().is_some(),
@@ -256,7 +274,7 @@ fn aim(kind: Fault, node: u64, machines: u64, rest: u64, rng: &mut Rng) -> Fault
     match kind {
         Cut { .. } => *rng.pick(&cuts_of_one(node, machines, rest)),
         // A leader hands over only if most of its syncs take tens of milliseconds.
-        SlowDisk { .. } => SlowDisk { node, percent: *rng.pick(&[5_000, 25_000, 50_000]), rest },
+        SlowDisk { .. } => SlowDisk { node, percent: *rng.pick(&[5_000, 25_000, 25_000]), rest },
         ReplaceDisk { .. } => ReplaceDisk { node, existing: rng.flag(), orderly: rng.flag(), rest },
         FillDisk { .. } => FillDisk { node, rest },
         Starve { .. } => Starve { node, level: rng.flag(), rest },
