@@ -95,6 +95,8 @@ impl Schedule {
             self.add_lasting_fault(rng);
         } else if rng.one_in(7) {
             self.keep_near_quota(rng);
+        } else if rng.one_in(12) {
+            self.add_slow_leader(rng);
         } else {
             use Target::*;
             let targets = [One, Reinstated, Preferred, Leader, AllTogether, AllTogether, AllInTurn];
@@ -202,6 +204,20 @@ impl Schedule {
         let rest = rng.between(longest / 2, longest).max(10 * SECOND);
         for next in 0..rng.between(1, (nodes - 1) / 2) {
             plan.add_fault(at, aim(kind, (victim + next) % nodes, machines, rest, rng));
+        }
+    }
+
+    /// A member with an evenly slow disk is made leader again and again. Short stalls in a row make
+    /// that disk, because the longest syncs of [`SlowDisk`] would count as a disk that hangs.
+    fn add_slow_leader(&mut self, rng: &mut Rng) {
+        let plan = &mut self.plan;
+        let (node, timeout) = (rng.below(plan.shape.nodes), plan.shape.election_ms * MILLISECOND);
+        let (times, rest) = (draw_start(plan, rng)..plan.healing(), timeout / 5);
+        for at in times.clone().step_by(rest as usize) {
+            plan.add_fault(at, StallDisk { node, rest });
+        }
+        for at in times.step_by(10 * timeout as usize) {
+            plan.add_fault(at, MoveLeader { node });
         }
     }
 
