@@ -71,7 +71,8 @@ impl<F: Factory, O: Observer> World<F, O> {
                 Action::TellShell(seen) => self.tell_shell(&seen),
                 Action::TellBucket(_) if self.violation.is_some() => {}
                 Action::TellBucket(seen) => {
-                    self.violation = self.observer.observe_bucket(Time(self.now()), &seen).err();
+                    let Some(observer) = &mut self.observer else { continue };
+                    self.violation = observer.observe_bucket(Time(self.queue.now()), &seen).err();
                 }
                 Action::ToReplica(node, input) => self.give_replica(node, input),
                 Action::ToState(node, input) => self.give_state(node, input),

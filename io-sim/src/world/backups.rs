@@ -8,6 +8,8 @@
 //! The backup changes no key, so it can run beside any plan. Its faults end with those of the plan;
 //! a quota ends later, and wrong clocks stay.
 
+mod at_rest;
+
 use std::ops::Range;
 
 use quorate_core::Machine as _;
@@ -245,7 +247,7 @@ impl Backups {
         let is_faulty = site.has_faults && worker != Worker::Backlog;
         let answer = if is_faulty { self.answer(now) } else { Answer::Honest };
         match answer {
-            Answer::Honest => {}
+            Answer::Honest | Answer::NoSpace => {}
             Answer::Failure => self.count_failure(now, node, &mut site.nodes[node]),
             Answer::Lost => self.actions.push(Action::Count("bucket-answer-lost")),
         }
@@ -254,7 +256,7 @@ impl Backups {
         }
         self.follow_quota(site);
         let is_full = worker == Worker::Backlog && site.nodes[node].space.is_low();
-        let on_disk = if is_full { Answer::Failure } else { Answer::Honest };
+        let on_disk = if is_full { Answer::NoSpace } else { Answer::Honest };
         let (objects, now_ms) = (&self.objects, EPOCH_MS + now / MILLISECOND);
         let before = job.deletes_from_bucket().then(|| objects.clone());
         let backlog = Access { objects: &site.nodes[node].backlog, now_ms, answer: on_disk };

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_core::backup::{
-    Bodies, Bucket, BucketRead, Fault, Folder, HeartbeatName, Listed, Name, Object, Timeline,
+    Bodies, Bucket, BucketRead, Catalog, Fault, Folder, HeartbeatName, Listed, Name, Object,
+    Timeline,
 };
 use quorate_core::time::Duration;
 
@@ -88,6 +89,8 @@ struct Stored {
     heartbeats: BTreeMap<HeartbeatName, (u64, Bytes)>,
     /// Nothing is taken while the objects have this size.
     quota: Option<u64>,
+    /// The last entry of a segment that was stored beside a shorter one, as a merge does.
+    merged_until: u64,
 }
 
 impl Stored {
@@ -133,6 +136,25 @@ impl Objects {
         self.0.borrow().objects.values().map(|(object, _)| object.stored_ms).max().unwrap_or(0)
     }
 
+    pub(super) fn merged_until(&self) -> u64 {
+        self.0.borrow().merged_until
+    }
+
+    /// The spans of a timeline, as a reader finds them who knows of all damage.
+    pub(super) fn catalog(&self, timeline: Timeline) -> Result<Catalog, Fault> {
+        let (stored, reader) = (self.0.borrow(), self.reader());
+        let damaged = stored.objects.iter().filter(|(_, (_, body))| body.is_none());
+        let damage = damaged.map(|(name, _)| Fault::Damaged(*name, "it is cut off".into()));
+        Catalog::load_without(&reader, reader.list(Some(timeline))?, &Vec::from_iter(damage))
+    }
+
+    /// The heartbeats of a timeline in order, with the times when they were stored.
+    pub(super) fn heartbeats(&self, timeline: Timeline) -> Vec<(HeartbeatName, u64)> {
+        let stored = self.0.borrow();
+        let own = stored.heartbeats.iter().filter(|(name, _)| name.timeline == timeline);
+        own.map(|(name, (stored_ms, _))| (*name, *stored_ms)).collect()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.0.borrow().objects.len()
     }
@@ -146,6 +168,8 @@ pub(super) enum Answer {
     Failure,
     /// Writes fail although they take effect; a deletion, in part.
     Lost,
+    /// Only writes fail, as on a full disk.
+    NoSpace,
 }
 
 /// The access of one job.
@@ -160,12 +184,12 @@ impl Access<'_> {
     fn begin(&self) -> Result<(), Fault> {
         match self.answer {
             Answer::Failure => Err(Fault::Unavailable("it is away".into())),
-            Answer::Honest | Answer::Lost => Ok(()),
+            Answer::Honest | Answer::Lost | Answer::NoSpace => Ok(()),
         }
     }
 
     fn begin_write(&self) -> Result<(), Fault> {
-        if self.objects.is_full() {
+        if self.answer == Answer::NoSpace || self.objects.is_full() {
             return Err(Fault::Unavailable("it is full".into()));
         }
         self.begin()
@@ -205,7 +229,12 @@ impl Bucket for Access<'_> {
         let name = &Name::parse(&name.to_string()).expect("a name can be read");
         let object = Object { name: *name, bytes: body.len() as u64, stored_ms: self.now_ms };
         let body = Some(Bytes::copy_from_slice(body));
-        self.objects.0.borrow_mut().objects.insert(*name, (object, body));
+        let mut stored = self.objects.0.borrow_mut();
+        stored.objects.insert(*name, (object, body));
+        let next = stored.objects.range(name..).nth(1);
+        if next.is_some_and(|(next, _)| next.last == name.last && next.after().is_some()) {
+            stored.merged_until = stored.merged_until.max(name.index());
+        }
         self.end().map(|()| object.bytes)
     }
 

@@ -103,7 +103,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         span.as_micros() as u64 * MILLION / (MILLION + self.drift_ppm()) * 1_000
     }
 
-    fn leader_config(&self) -> &Config {
+    pub(super) fn leader_config(&self) -> &Config {
         &self.nodes[self.leader().unwrap_or(0)].config
     }
 
@@ -132,7 +132,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// revision is old enough after a period, and the next compaction follows within another one.
     /// The leader looks ten times in a period, but at most ten times in a second, and each of the
     /// two steps may cost it two looks.
-    fn compaction_time(&self) -> Option<u64> {
+    pub(super) fn compaction_time(&self) -> Option<u64> {
         let AutoCompaction::Periodic(period) = self.leader_config().auto_compaction else {
             return None;
         };

@@ -428,7 +428,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         };
         let checked = who.and_then(|who| check_read(view, &who, &read));
         let outcome =
-            checked.map_err(ReadError::Refused).and_then(|()| read.read(&self.factory, view));
+            checked.map_err(ReadError::Refused).and_then(|()| read.read(&*self.factory, view));
         match outcome {
             Ok(outcome) => self.answer(node, call, outcome),
             Err(ReadError::Refused(refusal)) => self.answer(node, call, Outcome::Refused(refusal)),

@@ -1,6 +1,7 @@
 //! The event loop, and the start and stop of members.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
@@ -30,12 +31,14 @@ use super::order::Order;
 use super::plan::{Plan, Schedule, Setup};
 use super::queue::{Class, Queue};
 use super::releases::{knows_limits, rules_known};
+use super::rest::Rest;
 use super::rng::{Purpose, Rng};
 use super::shell_observation::ShellObservation;
 use super::spin::Flood;
 use super::steps::Counter;
 use super::strays::{STRAY, is_about_stray, is_in_stray};
 use super::trace::{Line, Trace, Wanted};
+use super::troubles::Activity;
 use super::twin::Twins;
 
 pub(crate) const MILLISECOND: u64 = 1_000_000;
@@ -43,12 +46,13 @@ pub(super) const SECOND: u64 = 1_000 * MILLISECOND;
 
 /// The simulator: members, network and clients, driven by one event queue.
 pub struct World<F: Factory, O> {
-    pub(super) factory: F,
+    pub(super) factory: Arc<F>,
     pub(super) plan: Plan,
     pub(super) setup: Vec<Setup>,
     /// Decides about aimed faults.
     pub(super) aim_rng: Rng,
-    pub(super) observer: O,
+    /// The fresh copy of a cluster has none.
+    pub(super) observer: Option<O>,
     pub(super) queue: Queue<Event>,
     /// State machines whose turn is now.
     pub(super) ready: VecDeque<(usize, Part)>,
@@ -56,6 +60,7 @@ pub struct World<F: Factory, O> {
     /// The choices of each machine's shell.
     pub(super) orders: Vec<Order>,
     pub(super) flood: Flood,
+    pub(super) activity: Activity,
     pub(super) steps: Counter,
     pub(super) network: Network,
     pub(super) clients: Clients,
@@ -63,6 +68,7 @@ pub struct World<F: Factory, O> {
     pub(super) etcd: Etcd,
     pub(super) trace: Trace,
     pub(super) phase: Phase,
+    pub(super) rest: Rest<F, O>,
     pub(super) calm: Calm,
     pub(super) compaction_grace: CompactionGrace,
     /// The newest known member list.
@@ -106,13 +112,28 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(super) fn of(schedule: Schedule, factory: F, observer: O, wanted: Wanted) -> Self {
+        let mut world = Self::assemble(schedule, Arc::new(factory), Some(observer), wanted);
+        let config = world.nodes[0].config.clone();
+        world.tell_shell(&ShellObservation::Configured(&config));
+        world.tell_timing();
+        world.schedule_all();
+        world
+    }
+
+    /// A world in which nothing is scheduled.
+    pub(super) fn assemble(
+        schedule: Schedule,
+        factory: Arc<F>,
+        observer: Option<O>,
+        wanted: Wanted,
+    ) -> Self {
         let Schedule { plan, setup } = schedule;
         let machines = plan.machines();
         let clients = Clients::new(&plan, &setup);
         let network = Network::new(plan.seed, machines, clients.count(), plan.fault_profile);
         let nodes: Vec<Node<F>> = (0..machines).map(|n| new_node(&plan, &setup, n)).collect();
         let member_list = MemberList::of(nodes[0].config.bootstrap.iter().map(|peer| peer.id));
-        let mut world = Self {
+        Self {
             factory,
             observer,
             queue: Queue::default(),
@@ -121,6 +142,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             nodes,
             orders: (0..machines).map(|node| Order::new(&plan, &setup, node)).collect(),
             flood: Flood::default(),
+            activity: Activity::default(),
             steps: Counter::new(plan.seed),
             network,
             clients,
@@ -129,6 +151,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             altered_in: Vec::new(),
             trace: Trace::new(wanted),
             phase: Phase::Faults,
+            rest: Rest::default(),
             calm: Calm::default(),
             compaction_grace: CompactionGrace::default(),
             member_list,
@@ -151,11 +174,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             aim_rng: Rng::new(plan.seed, Purpose::Fault, u64::MAX),
             setup,
             plan,
-        };
-        let config = world.nodes[0].config.clone();
-        world.tell_shell(&ShellObservation::Configured(&config));
-        world.schedule_all();
-        world
+        }
     }
 
     fn schedule_all(&mut self) {
@@ -199,6 +218,20 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Runs to the end, or to the first violation.
     pub fn run(&mut self) -> Result<(), Violation> {
+        self.run_until(u64::MAX)
+    }
+
+    /// Like [`run`](Self::run), without the events after that time.
+    pub(super) fn run_until(&mut self, until: u64) -> Result<(), Violation> {
+        self.run_while(until, &mut |_| true)
+    }
+
+    /// Like `run_until`, but also ends if `goes_on` returns false between two events.
+    pub(super) fn run_while(
+        &mut self,
+        until: u64,
+        goes_on: &mut dyn FnMut(&mut Self) -> bool,
+    ) -> Result<(), Violation> {
         loop {
             while let Some((node, part)) = self.ready.pop_front() {
                 self.take_turn(node, part);
@@ -206,16 +239,17 @@ impl<F: Factory, O: Observer> World<F, O> {
             if let Some(violation) = self.violation.take() {
                 return Err(violation);
             }
-            if self.phase == Phase::Done {
+            if self.phase == Phase::Done || !goes_on(self) {
                 return Ok(());
             }
-            let Some(event) = self.queue.pop(u64::MAX) else { return Ok(()) };
+            let Some(event) = self.queue.pop(until) else { return Ok(()) };
             self.events += 1;
             self.steps.begin(self.now(), MemberId(0));
             self.flood.causes += u64::from(matches!(event, Event::Up(..) | Event::Timer(..)));
             if !event.follows_output() {
                 self.queue.depth = 0;
             }
+            self.tell_elapsed();
             self.dispatch(event);
         }
     }
@@ -308,7 +342,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             return;
         }
         if self.violation.is_none()
-            && let Err(violation) = self.observer.observe(Time(self.queue.now()), seen)
+            && let Some(observer) = &mut self.observer
+            && let Err(violation) = observer.observe(Time(self.queue.now()), seen)
         {
             self.violation = Some(violation);
         }
@@ -319,8 +354,9 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Passes an event of a member's shell to the observer.
     pub(super) fn tell_shell(&mut self, seen: &ShellObservation<'_>) {
+        let Some(observer) = &mut self.observer else { return };
         if self.violation.is_none() && !is_in_stray(seen) {
-            self.violation = self.observer.observe_shell(Time(self.now()), seen).err();
+            self.violation = observer.observe_shell(Time(self.queue.now()), seen).err();
         }
     }
 
@@ -376,6 +412,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         match opened {
             Ok((log, stored)) => {
                 self.nodes[node].conf_state_index.raise(stored.index);
+                self.tell_opened(node);
                 self.open_limiter(node);
                 self.open_life(node, &log, known);
                 self.tell(&Observation::Started { member, boot, log, stored });

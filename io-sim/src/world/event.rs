@@ -116,6 +116,8 @@ pub(super) enum Phase {
     Serving(u64),
     /// All members must be equal, and watchers up to date, by this time.
     Settling(u64),
+    /// Clients and the operator have left the cluster alone since this time.
+    Idling(u64),
     /// All clients are idle; every lease must end by this time.
     Resting(u64),
     /// The run is over.
@@ -125,6 +127,6 @@ pub(super) enum Phase {
 impl Phase {
     /// Whether clients have nothing left to do.
     pub(super) fn is_last_wait(self) -> bool {
-        matches!(self, Self::Resting(_) | Self::Done)
+        matches!(self, Self::Idling(_) | Self::Resting(_) | Self::Done)
     }
 }

@@ -68,6 +68,14 @@ struct Machine {
 }
 
 impl Join {
+    /// Takes over the names and the retirements of another cluster.
+    pub(super) fn copy_list(&mut self, original: &Self) {
+        self.names.clone_from(&original.names);
+        for (machine, original) in self.machines.iter_mut().zip(&original.machines) {
+            machine.is_to_retire = original.is_to_retire;
+        }
+    }
+
     /// `None` if the cluster runs with etcd's flags.
     pub(super) fn of(plan: &Plan, setup: &[Setup]) -> Option<Self> {
         setup.iter().find_map(|setup| {

@@ -1,4 +1,4 @@
-//! Requests of an operator after the faults: all must be answered.
+//! Requests of an operator after the [rest](super::rest): all must be answered.
 //!
 //! A membership change, and two compactions at the same time, whose answers wait until the history
 //! is removed from the disk. A cluster that serves clients may still have stopped to do such work.
@@ -32,6 +32,9 @@ pub(super) struct LastRequest {
 impl<F: Factory, O: Observer> World<F, O> {
     /// Makes the requests that are not under way. Returns an error until all are answered.
     pub(super) fn finish_last_requests(&mut self) -> Result<(), String> {
+        if self.awaits_rest() {
+            return Ok(());
+        }
         let Some(leader) = self.leader() else { return Err(String::from("there is no leader")) };
         if self.last_requests.is_empty() {
             let view = self.nodes[leader].view.as_ref();

@@ -124,7 +124,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let waits = violation.verdict == Verdict::Liveness && violation.oracle != "spin";
         let lost = (waits && self.has_lost_majority()).then_some((Limit::LostMajority, u64::MAX));
         let Some((limit, since)) = self.crossed.or(lost) else { return Some(violation) };
-        if let Some((_, earlier)) = self.observer.review().filter(|(at, _)| at.0 < since) {
+        let reviewed = self.observer.as_mut().and_then(O::review);
+        if let Some((_, earlier)) = reviewed.filter(|(at, _)| at.0 < since) {
             return Some(earlier);
         }
         self.note(None, || format!("! {} excuses: {}", limit.word(), violation.what));

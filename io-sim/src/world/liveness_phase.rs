@@ -7,6 +7,9 @@
 //!
 //! A cluster with `--join` first has to reach its size.
 //!
+//! The first *Settling* leads to *Idling*, which is the [rest](super::rest). *Serving* then begins
+//! again, for the operator's [last requests](super::last_requests).
+//!
 //! The time of *Settling* begins when clients have made all planned calls. A compaction with a tiny
 //! limit has time for as long as it removes records.
 //!
@@ -182,6 +185,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 }
             }
             Phase::Settling(until) => match self.check_settled() {
+                Ok(()) if self.awaits_rest() => self.phase = Phase::Idling(now),
                 Ok(()) => {
                     self.phase =
                         Phase::Resting(now + liveness_checks::longest_life(&self.plan.shape))
@@ -193,6 +197,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 Err(what) if now >= until => self.object(Verdict::Liveness, "settled", what),
                 Err(_) => {}
             },
+            Phase::Idling(since) => self.advance_rest(since),
             Phase::Resting(until) if now < until && self.has_leases() => {}
             Phase::Resting(until)
                 if now < until + liveness_checks::TIMEOUT && self.awaits_calm() => {}
@@ -217,12 +222,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.now() < due + self.backups.base_time_max() && self.check_backed_up().is_err()
     }
 
-    fn check_backed_up(&self) -> Result<(), String> {
+    pub(super) fn check_backed_up(&self) -> Result<(), String> {
         self.inside()
             .try_for_each(|node| self.backups.check_backed_up(self.now(), &self.nodes[node]))
     }
 
-    fn check_at_rest(&mut self) -> Result<(), String> {
+    pub(super) fn check_at_rest(&mut self) -> Result<(), String> {
         self.check_equal()?;
         self.check_compacted(i64::MAX)?;
         self.check_same_rows()?;
@@ -241,7 +246,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Checks that all members store the same rows. A digest covers what entries wrote, but not
     /// what a start, a snapshot or a repair left.
-    fn check_same_rows(&self) -> Result<(), String> {
+    pub(super) fn check_same_rows(&self) -> Result<(), String> {
         let stores: Vec<_> = self.inside().map(|node| &self.nodes[node]).collect();
         for pair in stores.windows(2) {
             let [one, other] = [0, 1].map(|at| pair[at].disk.store.snapshot());
@@ -258,7 +263,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         is_equal.then_some(()).ok_or_else(|| format!("equal rows have the hashes {hashes:?}"))
     }
 
-    fn check_leader(&self) -> Result<(), String> {
+    pub(super) fn check_leader(&self) -> Result<(), String> {
         let roles: Vec<_> = self.inside().map(|node| self.nodes[node].role).collect();
         liveness_checks::check_leader(&roles, &self.quorum())
     }
@@ -283,7 +288,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Checks that all members are equal and that removed members have stopped.
-    fn check_equal(&self) -> Result<(), String> {
+    pub(super) fn check_equal(&self) -> Result<(), String> {
         let is_ghost = |node: &usize| {
             let member = &self.nodes[*node];
             self.is_inside(*node)
@@ -298,7 +303,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         liveness_checks::check_equal(&applied, &self.quorum())
     }
 
-    fn check_settled(&self) -> Result<(), String> {
+    pub(super) fn check_settled(&self) -> Result<(), String> {
         self.check_equal()?;
         // Others may have lost their permission.
         let is_root = |(_, watcher): &(usize, &Watcher)| watcher.user == 0;
@@ -317,7 +322,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Checks that members have removed the history that was compacted, up to that revision.
-    fn check_compacted(&mut self, revision_max: i64) -> Result<(), String> {
+    pub(super) fn check_compacted(&mut self, revision_max: i64) -> Result<(), String> {
         let (mut left, mut checked) = (0, Ok(()));
         for member in self.inside().map(|node| &self.nodes[node]) {
             let compacted = member.view.as_ref().map_or(0, |it| it.kv().compacted().get());

@@ -12,7 +12,7 @@
 //!
 //! Reading order: [`plan`], `node`, `driver`, `member_loop`, `order`, `life`, `outputs`, `faults`,
 //! `losses`, `mistakes`, `machines`, `limits`, `client`, `actors`, `operator`, `membership`,
-//! `join`, `liveness_phase`, [`run`](mod@run).
+//! `join`, `liveness_phase`, `rest`, [`run`](mod@run).
 //!
 //! Invariants:
 //! - the same plan gives the same trace: random numbers are drawn by key, and the queue defines the
@@ -70,6 +70,7 @@ pub mod network;
 #[doc(hidden)]
 pub mod node;
 pub mod observe;
+pub mod onset;
 mod operator;
 mod order;
 mod outputs;
@@ -83,6 +84,7 @@ mod recorded;
 #[doc(hidden)]
 pub mod recording;
 mod releases;
+mod rest;
 #[doc(hidden)]
 pub mod restores;
 #[doc(hidden)]
@@ -99,6 +101,7 @@ pub mod table;
 pub mod times;
 pub mod toy;
 pub mod trace;
+mod troubles;
 pub(crate) mod turns;
 mod twin;
 mod upkeep;

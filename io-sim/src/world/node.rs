@@ -159,6 +159,9 @@ pub(super) struct Node<F: Factory> {
     /// A read of its state that will fail, or has failed; until the repair.
     pub(super) read_fault: Option<Arc<ReadFault>>,
     pub(super) conf_state_index: ConfStateIndex,
+    /// Entries after this one count towards the next cut of its log. `None` once it has sent a
+    /// snapshot in this run: the receiver may have held its last cut back.
+    pub(super) cuts_log_from: Option<LogIndex>,
 }
 
 impl<F: Factory> Node<F> {
@@ -209,6 +212,7 @@ impl<F: Factory> Node<F> {
             repairs: 0,
             read_fault: None,
             conf_state_index: ConfStateIndex::default(),
+            cuts_log_from: None,
         }
     }
 
@@ -289,6 +293,19 @@ impl<F: Factory> Node<F> {
         self.disk.store.crash(self.disk.pace.rng(), Some(store));
         self.host.files.has_log = true;
         self.log_is_from_etcd = Some(self.config.log_is_from_etcd);
+    }
+
+    /// Gives a new machine the flags, the clock and all files of another one.
+    pub(super) fn copy_machine(&mut self, original: &Self) {
+        let Self { config, clock, disk, host, .. } = original;
+        (self.config, self.clock) = (config.clone(), clock.clone());
+        // The number of a start decides about its release.
+        (self.boot, self.is_lost) = (original.boot, original.is_lost);
+        (self.host.flags, self.host.urls) = (host.flags.clone(), host.urls.clone());
+        (self.host.files, self.backlog) = (host.files.clone(), original.backlog.clone());
+        (self.log_is_from_etcd, self.begun_at) = (original.log_is_from_etcd, original.begun_at);
+        (self.files_bytes, self.disk.log) = (original.files_bytes, disk.log.synced());
+        self.disk.store.crash(self.disk.pace.rng(), Some(disk.store.snapshot()));
     }
 
     /// Whether log and store hold nothing.
@@ -401,7 +418,7 @@ impl<F: Factory> Node<F> {
         self.machines =
             Some(Machines { replica, state, replay: replay.map_err(StorageFault::new)? });
         self.turns.iter_mut().for_each(|turn| turn.last_at = now);
-        self.disk.stored = stored.index;
+        (self.disk.stored, self.cuts_log_from) = (stored.index, Some(stored.index));
         Ok((log, stored))
     }
 

@@ -257,7 +257,7 @@ impl<F: Factory> World<F, ()> {
     fn awaited_check(&mut self) -> Option<ClusterCheck<F>> {
         let found = self.violation.take().filter(|found| found.verdict == Verdict::Liveness)?;
         let checks: [ClusterCheck<F>; 3] =
-            [|world| world.check_settled(), Self::check_at_rest, Self::check_chores];
+            [|world| world.check_settled(), Self::check_at_rest, Self::check_duties];
         let has_objected =
             |check: &ClusterCheck<F>| check(self).is_err_and(|what| found.what.ends_with(&what));
         Some(checks.into_iter().find(has_objected).unwrap_or(|world| world.check_equal()))

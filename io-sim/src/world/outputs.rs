@@ -26,6 +26,7 @@ use super::releases::date_report;
 use super::shell_observation::ShellObservation;
 use super::single::OWN_TOKEN;
 use super::table::Content;
+use super::troubles::Trouble;
 
 impl<F: Factory, O: Observer> World<F, O> {
     #[deny(clippy::wildcard_enum_match_arm)]
@@ -35,6 +36,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             ReplicaOutput::ToState(message) => self.forward_to_state(node, message),
             ReplicaOutput::Send { to, message } => self.send_raft(node, to, message, None),
             ReplicaOutput::SendSnapshot { to, announcement, snapshot } => {
+                self.nodes[node].cuts_log_from = None;
                 self.send_raft(node, to, announcement, Some(snapshot));
             }
             ReplicaOutput::Persist(batch) => {
@@ -122,6 +124,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         if let ToState::Role(role) = message {
             self.nodes[node].role = role;
             self.note_role(node);
+        } else if let ToState::Committed { entries } = &message {
+            self.rest.note_committed(entries);
         } else if let ToState::Followers(followers) = &message {
             // A follower may fall silent between the replica's finding and the end of its turn.
             let first = self.nodes[node].turns[Part::Replica as usize].first_clock;
@@ -146,6 +150,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 let chance = self.plan.fault_profile.refuse as u32;
                 if self.phase == Phase::Faults && self.nodes[node].rng.hits(chance) {
                     self.count_fired("refused");
+                    self.trouble(node, Trouble::Overload, 0);
                     return self.forward_to_state(node, ToState::ProposalDropped { id, in_term });
                 }
             }
@@ -239,6 +244,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 DiskAction::Complete(operation, at) => {
                     let event = Event::Disk(node, self.nodes[node].boot, operation);
                     let at = self.orders[node].delay(at, longest_wait(operation));
+                    self.note_disk_work(node, operation, at);
                     self.queue.push(at, Class::Disk, event);
                 }
                 DiskAction::Halt(what, rest) => self.crash(node, rest, Stop::Halt(what)),

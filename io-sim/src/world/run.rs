@@ -61,6 +61,14 @@ pub(crate) fn message_of(panic: &(dyn std::any::Any + Send)) -> String {
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
+    /// Runs up to that time. A panic of a member becomes a violation.
+    pub(super) fn run_caught(&mut self, until: u64) -> Result<(), Violation> {
+        catch_unwind(AssertUnwindSafe(|| self.run_until(until))).unwrap_or_else(|panic| {
+            let what = format!("member {}: {}", self.current(), message_of(panic.as_ref()));
+            Err(Violation { verdict: Verdict::Crash, oracle: "panic", what })
+        })
+    }
+
     fn into_report(self, violation: Option<Violation>) -> Report<O> {
         let ended_at = self.now();
         let (events, network) = self.counts();
@@ -72,7 +80,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             network: network.counts,
             fired: self.fired,
             recording: self.trace.finish(),
-            observer: self.observer,
+            observer: self.observer.expect("only the copy of a cluster has no observer"),
         }
     }
 }
@@ -104,15 +112,7 @@ impl Schedule {
         wanted: Wanted,
     ) -> Report<O> {
         let mut world = World::of(self, factory, observer, wanted);
-        let ended = catch_unwind(AssertUnwindSafe(|| world.run()));
-        let violation = match ended {
-            Ok(result) => result.err(),
-            Err(panic) => Some(Violation {
-                verdict: Verdict::Crash,
-                oracle: "panic",
-                what: format!("member {}: {}", world.current(), message_of(panic.as_ref())),
-            }),
-        };
+        let violation = world.run_caught(u64::MAX).err();
         let violation = violation.and_then(|violation| world.unless_excused(violation));
         world.into_report(violation)
     }

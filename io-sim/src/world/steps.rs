@@ -5,8 +5,8 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use quorate_core::ids::MemberId;
 
@@ -20,7 +20,8 @@ pub struct Steps(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    is_running: AtomicBool,
+    /// The worlds that exist: that of a run, and the copy of its cluster.
+    worlds: AtomicU64,
     number: AtomicU64,
     seed: AtomicU64,
     at: AtomicU64,
@@ -49,10 +50,10 @@ impl Steps {
 
     /// The step under way; `None` between runs.
     pub fn present(&self) -> Option<Step> {
-        let Shared { is_running, number, seed, at, member } = &*self.0;
+        let Shared { worlds, number, seed, at, member } = &*self.0;
         let [number, seed, at, member] = [number, seed, at, member].map(|it| it.load(Relaxed));
         let member = (member > 0).then_some(MemberId(member));
-        is_running.load(Relaxed).then_some(Step { number, seed, at, member })
+        (worlds.load(Relaxed) > 0).then_some(Step { number, seed, at, member })
     }
 }
 
@@ -64,7 +65,7 @@ impl Counter {
         let counter = Self(OF_THREAD.with_borrow(|steps| Arc::clone(&steps.0)));
         counter.0.seed.store(seed, Relaxed);
         counter.begin(0, MemberId(0));
-        counter.0.is_running.store(true, Relaxed);
+        counter.0.worlds.fetch_add(1, Relaxed);
         counter
     }
 
@@ -83,6 +84,6 @@ impl Counter {
 
 impl Drop for Counter {
     fn drop(&mut self) {
-        self.0.is_running.store(false, Relaxed);
+        self.0.worlds.fetch_sub(1, Relaxed);
     }
 }

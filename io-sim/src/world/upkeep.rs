@@ -33,8 +33,12 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.report_size(node);
             self.do_background_work(node);
         }
+        if let Phase::Idling(_) = self.phase {
+            // This alarm stops all duties, and a late call may have raised it.
+            return self.clear_alarms(|kind| kind == pb::AlarmType::Corrupt);
+        }
         self.compare_hashes();
-        self.clear_alarms();
+        self.clear_alarms(|_| true);
         if self.phase.is_last_wait() && self.has_leases() && !self.calm.has_begun() {
             let long = self.clients.long_leases.iter().copied().collect::<Vec<_>>();
             for id in long {
@@ -60,19 +64,22 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.clients.long_leases.insert(grant.id);
             }
             Operation::Request(Request::Alarm(alarm))
-                if alarm.action() == AlarmAction::Activate
-                    && alarm.alarm() == pb::AlarmType::Corrupt =>
+                if alarm.action() == AlarmAction::Activate =>
             {
-                self.clients.alarmed.insert(alarm.member_id);
+                self.rest.has_asked_for_alarm = true;
+                if alarm.alarm() == pb::AlarmType::Corrupt {
+                    self.clients.alarmed.insert(alarm.member_id);
+                }
             }
             _ => {}
         }
     }
 
-    fn clear_alarms(&mut self) {
+    fn clear_alarms(&mut self, is_meant: fn(pb::AlarmType) -> bool) {
         let view = self.leader().and_then(|leader| self.nodes[leader].view.as_ref());
         let Some(view) = view else { return };
         let alarms = view.facts().alarms.iter().filter(|alarm| self.needs_operator(alarm));
+        let alarms = alarms.filter(|alarm| is_meant(alarm.alarm()));
         let (raised, revision): (Vec<_>, _) =
             (alarms.copied().collect(), view.kv().revision().get());
         // As the manual says for a store that has reached its quota.
@@ -89,7 +96,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Whether the manual tells the operator to disarm an alarm. The leader ends the alarm of full
     /// disks, which has the cluster's ID. A member ends its own alarm CORRUPT after its repair,
     /// unless it crashes in between or is removed.
-    fn needs_operator(&self, alarm: &pb::AlarmMember) -> bool {
+    pub(super) fn needs_operator(&self, alarm: &pb::AlarmMember) -> bool {
         if alarm.alarm() != pb::AlarmType::Corrupt {
             return alarm.member_id != self.cluster.get();
         }

@@ -77,6 +77,11 @@ impl Worker {
         !self.queue.is_empty()
     }
 
+    /// Gives up the calls that it has not begun.
+    pub(in crate::world) fn drop_planned_calls(&mut self) {
+        self.queue.clear();
+    }
+
     /// Converts a planned call to a request, if it is possible.
     pub(crate) fn resolve(
         &mut self,

@@ -11,6 +11,7 @@ use crate::world::rng::Rng;
 use crate::world::table::Content;
 
 /// A record, in the order in which they are written.
+#[derive(Clone)]
 enum Record {
     /// A snapshot that replaces the store's content; then the log starts over.
     Restart(SnapshotMetadata, Content),
@@ -144,6 +145,21 @@ impl Log {
     /// The position at which the log begins.
     pub fn beginning(&self) -> SnapshotMetadata {
         self.durable.snapshots.first().cloned().unwrap_or_default()
+    }
+
+    /// A copy in which all written records are durable.
+    pub(crate) fn synced(&self) -> Self {
+        let mut durable = self.durable.clone();
+        for record in &self.pending {
+            durable.take(record.clone());
+        }
+        Self { durable, ..Self::default() }
+    }
+
+    /// The number and the bytes of the durable entries after that one.
+    pub(crate) fn size_after(&self, index: LogIndex) -> (u64, u64) {
+        let later = self.durable.entries.iter().filter(|entry| entry.index > index);
+        later.fold((0, 0), |(count, bytes), entry| (count + 1, bytes + entry.data.len() as u64))
     }
 
     /// Like [`load`](Self::load), from a copy.

@@ -2,6 +2,7 @@
 
 use quorate_core::ids::MemberId;
 use quorate_core::member::Facts;
+use quorate_core::time::Duration;
 use quorate_proto::etcdserverpb as pb;
 
 use super::ORACLE;
@@ -15,6 +16,8 @@ const STEPS_TIMEOUTS: u64 = 150;
 const HOPELESS_TIMEOUTS: u64 = 10;
 /// Election timeouts after which the last request for another size has run out.
 const QUIET_TIMEOUTS: u64 = 4;
+/// Election timeouts for which a new leader watches a member before a step relies on that.
+const STABLE_TIMEOUTS: u32 = 5;
 /// Election timeouts within which a silent spare is removed, besides `--replace-after`.
 const SPARE_TIMEOUTS: u64 = 40;
 
@@ -56,6 +59,14 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
+    /// The time for which the autopilot of a new leader may only watch.
+    pub(in crate::world) fn autopilot_delay(&self) -> Duration {
+        let Some(join) = &self.join else { return Duration::ZERO };
+        let stable = STABLE_TIMEOUTS * self.leader_config().election_timeout;
+        let is_any_silent = self.inside().count() < self.member_list.members.len();
+        if is_any_silent { stable.max(join.replace_after) } else { stable }
+    }
+
     fn works(&self, member: &pb::Member) -> bool {
         let node = self.machine_of(MemberId(member.id)).filter(|node| self.is_inside(*node));
         node.map(|node| &self.nodes[node]).is_some_and(|machine| {
@@ -80,7 +91,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Checks that no step is left. Returns whether an only voter has a silent spare, which it may
     /// keep or remove.
-    fn check_size(&self) -> Result<bool, &'static str> {
+    pub(in crate::world) fn check_size(&self) -> Result<bool, &'static str> {
         let leader = self.leader().filter(|leader| self.is_inside(*leader));
         let facts = leader.and(self.leader_facts()).ok_or("it has no leader")?;
         let works = |member: &&pb::Member| self.works(member);
