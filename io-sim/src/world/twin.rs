@@ -9,7 +9,8 @@
 //!
 //! A member that has forgotten a duty or kept something, and a twin that has lost a fact, then
 //! differ. The check knows no feature: it compares every field that `Debug` shows, and repeats the
-//! newest input of every kind. `meant.rs` lists the differences that are meant.
+//! newest input of every kind. `meant.rs` lists the differences that are meant. The replicas
+//! are also compared by what they do among scripted peers (`scripts.rs`).
 //!
 //! Machines cannot be copied, so the check takes those that the run needs no longer: of a member
 //! that is about to stop at a quiet moment, and at the end. It therefore changes no run.
@@ -17,7 +18,9 @@
 mod fields;
 mod meant;
 mod pair;
+mod peers;
 mod replicas;
+mod scripts;
 mod stand;
 #[cfg(test)]
 mod tests;
@@ -28,7 +31,7 @@ use std::sync::Arc;
 
 use quorate_core::ids::{RequestId, StreamId, Term};
 use quorate_core::member::{ReplicaInput, StateInput, ToReplica, ToState};
-use quorate_core::storage::EntryKind;
+use quorate_core::storage::{EntryKind, LogContents};
 use quorate_core::time::Duration;
 
 use super::driver::{MILLISECOND, World};
@@ -38,6 +41,8 @@ use super::node::Machines;
 use super::observe::{Observer, Verdict};
 use super::plan::Setup;
 use super::rng::{Purpose, Rng};
+use super::shell_observation::ShellObservation;
+use meant::Meant;
 use pair::Pair;
 use stand::Stand;
 
@@ -54,6 +59,7 @@ pub(super) struct Twins {
     /// For each machine, in its present run.
     inputs: Vec<Inputs>,
     opened: usize,
+    meant: Meant,
 }
 
 /// The inputs of a member that its twin gets, too.
@@ -183,7 +189,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    fn compare_with_twin(&mut self, node: usize, rng: &mut Rng) {
+    pub(super) fn compare_with_twin(&mut self, node: usize, rng: &mut Rng) {
         // Only its leader tells a member that it was rolled back, after each start.
         if self.is_old_copy(node) {
             return;
@@ -209,21 +215,25 @@ impl<F: Factory, O: Observer> World<F, O> {
             let what = format!("member {} and its twin differ {what}", self.nodes[node].id());
             self.object(Verdict::Correctness, "twin", what);
         }
+        let unneeded = self.twins.meant.unneeded();
+        self.tell_shell(&ShellObservation::TwinCompared { unneeded: &unneeded });
     }
 
     fn try_twin(&mut self, node: usize, running: Machines<F>, rng: &mut Rng) -> Result<(), String> {
-        let (factory, member) = (&self.factory, &self.nodes[node]);
+        let (factory, member) = (&*self.factory, &self.nodes[node]);
         let inputs = std::mem::take(self.twins.inputs_of(node));
         let (now, store) = (member.clock.local(self.queue.now()), member.disk.store.snapshot());
         let mut config = member.config.clone();
         config.boot += BOOTS_LATER;
-        let refused = |what: String| format!("in their start: the twin fails with {what}");
         let state = factory.open_state(&config, Arc::new(store.clone()), now);
-        let state = state.map_err(|fault| refused(fault.what))?;
+        let state = state.map_err(|fault| failed_start(fault.what))?;
         let stored = factory.snapshot_metadata(&state);
-        let log = member.disk.log.copy(&stored).map_err(refused)?;
-        let replica = factory.open_replica(&config, stored.clone(), log, now);
-        let replica = replica.map_err(|fault| refused(fault.what))?;
+        let log = member.disk.log.copy(&stored).map_err(failed_start)?;
+        let (metadata, hard_state) = (stored.clone(), log.hard_state);
+        let log_end = LogContents { metadata, hard_state, entries: Vec::new() };
+        // The replicas share the number of their start, because their messages must be equal.
+        let replica = factory.open_replica(&member.config, stored.clone(), log, now);
+        let replica = replica.map_err(|fault| failed_start(fault.what))?;
 
         let stand = |replica, state, view| Stand::new(factory, replica, state, store.clone(), view);
         let sides = [
@@ -233,7 +243,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         let shape = &self.plan.shape;
         let longest_wait = longest_life(shape) + 2 * shape.auto_compact_ms * MILLISECOND;
         let mut pair = Pair::new(sides, config, now, stored, member.role);
+        let meant = &mut self.twins.meant;
         pair.begin(&inputs)?;
+        pair.repair(&inputs, meant)?;
         if rng.below(2) == 0 {
             pair.elect()?;
         }
@@ -243,7 +255,12 @@ impl<F: Factory, O: Observer> World<F, O> {
             pair.pass(ANNOUNCED_WITHIN)?;
         }
         pair.rest(rng.below(2) as usize, Duration::from_nanos(longest_wait))?;
-        pair.compare_memory()?;
-        pair.compare_service(&inputs)
+        pair.compare_memory(meant)?;
+        pair.compare_service(&inputs, meant)?;
+        replicas::compare(pair, &member.config, log_end, &inputs.of_replica, meant, rng)
     }
+}
+
+fn failed_start(what: String) -> String {
+    format!("in their start: the twin fails with {what}")
 }

@@ -12,29 +12,40 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use super::meant::{is_meant, is_meant_while_fenced};
+use super::meant::Meant;
 
 /// Characters that a message shows before and after the first difference.
 const CONTEXT_CHARS: usize = 50;
 
 /// Checks that the value of a running member and that of its twin differ only as they are meant to.
-pub(super) fn compare(name: &str, running: &dyn Debug, twin: &dyn Debug) -> Result<(), String> {
+pub(super) fn compare(
+    meant: &mut Meant,
+    name: &str,
+    running: &dyn Debug,
+    twin: &dyn Debug,
+) -> Result<(), String> {
     let texts = [format!("{running:?}"), format!("{twin:?}")];
     if texts[0] == texts[1] {
         return Ok(());
     }
     let [running, twin] = texts.each_ref().map(|text| split(name, text));
-    let is_fenced =
-        running.iter().any(|(path, it)| path.ends_with("facts.is_fenced") && it.contains("true"));
-    let may_differ = |path: &str| is_meant(path) || is_fenced && is_meant_while_fenced(path);
     // A field that one side lacks has a parent that differs.
     for (path, a) in &running {
-        if let Some(b) = twin.get(path).filter(|b| *b != a && !may_differ(path)) {
-            let [a, b] = excerpts(a, b);
-            return Err(format!("in {path}: {a}, but {b} after a restart"));
+        if let Some(b) = twin.get(path).filter(|b| *b != a && !meant.excuses(path)) {
+            return Err(describe(path, a, b));
         }
     }
     Ok(())
+}
+
+/// Describes the difference between two values that must be equal, instants included.
+pub(super) fn contrast<T: Debug + PartialEq>(name: &str, running: &T, twin: &T) -> Option<String> {
+    (running != twin).then(|| describe(name, &format!("{running:?}"), &format!("{twin:?}")))
+}
+
+fn describe(path: &str, running: &str, twin: &str) -> String {
+    let [running, twin] = excerpts(running, twin);
+    format!("in {path}: {running}, but {twin} after a restart")
 }
 
 /// The text of each field, without that of the fields inside it.
@@ -146,7 +157,7 @@ mod tests {
     #[test]
     fn the_place_of_a_difference_stays_in_a_long_text() {
         let list = |odd| Vec::from_iter((0..1_000).map(|n| if n == 500 { odd } else { 1 }));
-        let what = compare("list", &list(7), &list(8)).unwrap_err();
+        let what = compare(&mut Meant::default(), "list", &list(7), &list(8)).unwrap_err();
         assert!(what.contains("1, 7, 1") && what.contains("1, 8, 1") && what.len() < 200, "{what}");
     }
 }

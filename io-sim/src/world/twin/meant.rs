@@ -1,138 +1,125 @@
 //! The differences between a running member and its twin that are meant.
 //!
-//! A line names a field by a part of its path, and covers the fields inside it, too. With `.*` it
-//! covers only those: the field's own keys and length must then be equal.
+//! A line is the full path of a field, and covers the fields inside it, too. With `.*` it covers
+//! only those: the field's own keys and length must then be equal.
+//!
+//! Some schedule in `sim-tests/regressions/` must need each line, or the test of that folder fails.
+
+use std::collections::BTreeSet;
 
 const MEANT: &[&str] = &[
     // Settings of one start.
-    "config.boot",
-    "config.has_served",
-    "config.newcomers_need_snapshot",
-    "config.stands_first",
-    "replica.stands_first",
+    "state.config.boot",
+    "state.config.newcomers_need_snapshot",
     // Counts since the start.
-    "counters",
-    "batches",
+    "view.facts.counters",
+    "state.counters",
+    "state.batches",
     "state.epoch",
-    "applied_batch.bytes_since_sync",
-    "applied_batch.entries_since_sync",
-    "integrity.repairs",
-    "read_queue.retries",
-    "unsynced.delaying_number",
-    "unsynced.emitted",
-    // IDs and random numbers of one run must not be those of another.
-    "pending.suffix",
-    "leader_queries.ids",
-    "read_queue.contexts",
-    "barriers.asked",
-    "barriers.boot",
-    "parted_logs.questions",
-    "recovery.boot",
-    "election_timeouts",
-    "election_elapsed",
+    "state.applied_batch.bytes_since_sync",
+    "state.applied_batch.entries_since_sync",
+    "state.integrity.repairs",
+    "state.read_queue.retries",
+    "replica.barriers.asked",
+    "replica.node.election_timeouts.campaign",
+    "replica.parted_logs.questions.asked",
+    "replica.unsynced.delaying_number",
+    "replica.unsynced.emitted",
+    // IDs of one run must not be those of another.
+    "state.pending.suffix",
+    "state.leader_queries.ids",
+    "state.read_queue.contexts",
     "service.answers.id",
-    "service.answers.leases.id",
+    // These facts are compared as `view.facts`.
+    "state.published_facts",
     // A new leader gives each lease its whole time again, which also changes their order.
     "service.answers.ttl",
-    "expiry.waiting",
-    "expiry.in_flight",
-    "expiry.retries",
-    "checkpoints.due",
-    "checkpoints.times",
+    "service.answers.leases.id",
+    "state.replicated.leases.expiry.*",
     // Tokens and the hashes of past compactions are not stored, as in etcd.
-    "auth.tokens.by_token",
-    "kv.now.hashes",
+    "view.facts.auth.tokens.by_token",
+    "state.facts.auth.tokens.by_token",
+    "state.replicated.auth.tokens.by_token",
+    "state.replicated.kv.now.hashes",
     // Samples and digests of the past. Only the leader that hears of one again compares it.
-    "compactor.samples",
-    "compactor.has_cut",
-    "compactor.asked",
-    "integrity.digest_history",
-    "integrity.comparison",
+    "state.compactor.samples",
+    "state.compactor.has_cut",
+    "state.compactor.asked",
+    "state.integrity.digest_history",
+    "state.integrity.comparison",
+    "state.replicated.leases.elections.last",
     // After a restart, the next reports show again whose limits differ.
     "state.owes_limits",
     // A member that restarts after its repair leaves its alarm to the operator.
-    "integrity.repaired_until",
-    // A fenced member takes no step, so closed streams stay in these queues until its repair.
-    "hub.catching_up",
-    "hub.ready",
-    // Caches for watchers, the pace of their catch-up, and free places for them.
-    "hub.recent",
-    "hub.history_cache",
-    "hub.throttle",
-    "hub.watchers",
+    "state.integrity.repaired_until",
+    // A cache for watchers, the pace of their catch-up, and free places for them.
+    "state.hub.recent",
+    "state.hub.throttle",
+    "state.hub.watchers",
     // Key metadata describes removed records until its rows are rewritten, which is put off.
-    "kv.metadata_table",
+    "state.replicated.kv.metadata_table",
     // The twin joins a term in its middle. A member that really restarts never leads that term.
-    "lineage.since",
-    "lineage.term_before",
-    "leads.since",
-    "leads.term_before",
+    "state.replicated.lineage.since",
+    "state.replicated.lineage.term_before",
+    "state.backup_feed.leads.since",
+    "state.backup_feed.leads.term_before",
     // Only the running member has had a read barrier.
     "state.confirmed",
     "state.single_member",
-    "is_single_member",
+    "view.facts.is_single_member",
     // One side's proposals are dropped, and a view has the number that waited when it was made.
-    "checkpoints.in_flight",
-    "facts.pending",
-    "published_facts.pending",
-    // A new leader keeps clients' changes until its replica has reported the followers.
-    "membership_changes.waiting",
-    // A lost barrier stays until a later one is answered.
-    "barriers.waiting",
-    // Only the running replica has met other members, or has led them.
-    "replica.heard",
-    "replica.role.leader",
+    "view.facts.pending",
+    // Back-offs outlast their causes. The scripts show that they have no effect after a long calm.
+    "replica.lag.rest",
+    "replica.priorities.failures",
+    // These name a term or an entry of the past, in which the twin did not run.
+    "replica.lag.persisted",
+    "replica.priorities.leader.priority",
+    "replica.node.acknowledged",
+    "replica.node.asked_votes_in",
+    "replica.node.asked_snapshot_in",
+    "replica.node.campaigned_at",
+    "replica.node.forgotten_leader",
+    "replica.node.node.progress.*",
+    // Only the running replica has seen that it or a follower had lost data.
     "replica.waiting",
-    "replica.lag",
-    "replica.failover",
-    "replica.fitness",
-    "leases.elections.last",
-    "replica.priorities",
-    "replica.batches",
-    "replica.has_watchers",
-    "cut_rule.shared",
-    "node.leader",
-    "node.acknowledged",
-    "node.asked_votes_in",
-    "node.asked_snapshot_in",
-    "node.campaigned_at",
-    "node.forgotten_leader",
-    "node.progress.*",
-    "node.receivers",
-    "node.requested_snapshot",
-    "read_quorum.is_due",
-    "recovery.has_met_data",
-    "recovery.has_served",
-    "recovery.is_proven",
-    "recovery.lost_in",
-    "recovery.requests",
-    // A member that may not stand keeps its last campaign. The requests for votes are compared.
-    "node.state",
-    "node.votes",
+    "replica.node.receivers",
+    "replica.node.recovery.has_met_data",
+    "replica.node.recovery.lost_in",
+    "replica.node.recovery.requests",
     // The twin starts from the store's newest entry, and from the log's last cut that is synced.
     "replica.stored",
     "replica.snapshot",
     "replica.pinned",
-    "node.history",
-    "node.log",
+    "replica.node.history",
+    "replica.node.node.log",
 ];
 
-/// Whether the field of this path may differ.
-pub(super) fn is_meant(path: &str) -> bool {
-    let covers = |rest: &str, line: &str| match line.strip_suffix('*') {
-        Some(parent) => rest.starts_with(parent),
-        None => rest.strip_prefix(line).is_some_and(|it| it.is_empty() || it.starts_with('.')),
-    };
-    let mut rests = std::iter::successors(Some(path), |rest| Some(rest.split_once('.')?.1));
-    rests.any(|rest| MEANT.iter().any(|line| covers(rest, line)))
+/// The lines that have excused a difference so far.
+#[derive(Default)]
+pub(super) struct Meant {
+    needed: BTreeSet<&'static str>,
 }
 
-/// A fenced member ignores these timers, and its repair sets them anew. A fenced twin applies no
-/// entry of its term, by which a leader begins to time leases, and counts no bytes of prefixes.
-pub(super) fn is_meant_while_fenced(path: &str) -> bool {
-    matches!(path, "state.announcer.next_at" | "state.replicated.leases.expiry")
-        || path.starts_with("state.replicated.kv.sizes")
-        || path.contains("facts.prefix_sizes")
+impl Meant {
+    /// Whether the field of this path may differ.
+    pub(super) fn excuses(&mut self, path: &str) -> bool {
+        let line = MEANT.iter().find(|line| covers(line, path));
+        self.needed.extend(line);
+        line.is_some()
+    }
+
+    /// The lines that have excused nothing.
+    pub(super) fn unneeded(&self) -> Vec<&'static str> {
+        MEANT.iter().copied().filter(|line| !self.needed.contains(line)).collect()
+    }
+}
+
+fn covers(line: &str, path: &str) -> bool {
+    match line.strip_suffix('*') {
+        Some(parent) => path.starts_with(parent),
+        None => path.strip_prefix(line).is_some_and(|end| end.is_empty() || end.starts_with('.')),
+    }
 }
 
 #[cfg(test)]
@@ -140,13 +127,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_covers_whole_names_and_the_fields_inside() {
-        for path in ["state.counters", "view.facts.counters.puts", "replica.node.progress.matched"]
-        {
-            assert!(is_meant(path), "{path}");
+    fn a_line_covers_its_full_path_and_the_fields_inside() {
+        assert!(covers("a.b", "a.b") && covers("a.b", "a.b.c") && covers("a.b.*", "a.b.c"));
+        for (line, path) in [("b", "a.b"), ("a.b", "c.a.b"), ("a.b", "a.bc"), ("a.b.*", "a.b")] {
+            assert!(!covers(line, path), "{line} covers {path}");
         }
-        for path in ["state.batches_in_flight", "replica.node.progress", "state.config.name"] {
-            assert!(!is_meant(path), "{path}");
-        }
+    }
+
+    #[test]
+    fn a_line_is_unneeded_until_it_excuses_a_difference() {
+        let mut meant = Meant::default();
+        assert!(!meant.excuses("state.config.name"));
+        assert_eq!(meant.unneeded(), MEANT);
+        assert!(meant.excuses(MEANT[0]));
+        assert_eq!(meant.unneeded(), MEANT[1..]);
     }
 }

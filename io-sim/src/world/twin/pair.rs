@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_core::ids::{LogIndex, Term, Token};
+use quorate_core::input::Followers;
 use quorate_core::member::{Config, StateInput, ToReplica, ToState};
 use quorate_core::storage::{Entry, EntryKind, SnapshotMetadata};
 use quorate_core::time::{Duration, Time};
@@ -16,8 +17,9 @@ use quorate_core::{Machine as _, Role};
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::peer::Report;
 
+use super::meant::Meant;
 use super::stand::{Effects, Stand};
-use super::{Inputs, fields, replicas};
+use super::{Inputs, fields};
 use crate::world::factory::Factory;
 
 /// A restart begins every period anew, so it may put a duty off by the longest one. No period, and
@@ -71,6 +73,19 @@ impl<'a, F: Factory> Pair<'a, F> {
         self.begin_term(inputs)
     }
 
+    /// Repairs both if they are fenced, because a fenced member puts off most of its work.
+    pub(super) fn repair(&mut self, inputs: &Inputs, meant: &mut Meant) -> Result<(), String> {
+        if !self.sides.iter().all(Stand::is_fenced) {
+            return Ok(());
+        }
+        self.rest(0, Duration::ZERO)?;
+        let [running, twin] = &self.sides;
+        fields::compare(meant, "effects", &running.effects, &twin.effects)?;
+        self.last = running.factory.snapshot_metadata(&running.state).index;
+        self.sides.iter_mut().for_each(|side| side.repair(self.now));
+        self.begin_term(inputs)
+    }
+
     /// Makes both the leader of the next term, if they follow.
     pub(super) fn elect(&mut self) -> Result<(), String> {
         let is_voter = |view: &quorate_core::View| {
@@ -89,6 +104,12 @@ impl<'a, F: Factory> Pair<'a, F> {
     fn begin_term(&mut self, inputs: &Inputs) -> Result<(), String> {
         if self.role.leader.is_some() {
             self.commit(Bytes::new(), EntryKind::Normal);
+        }
+        // A new leader keeps clients' changes until its replica has reported the followers.
+        if self.role.is_leader && !inputs.newest.iter().any(has_followers) {
+            let own = vec![self.config.member];
+            let followers = Followers { active: own.clone(), in_sync: own };
+            self.give_both(&StateInput::FromReplica(ToState::Followers(followers)));
         }
         for input in &inputs.newest {
             if let StateInput::Report { from, report } = input {
@@ -175,10 +196,12 @@ impl<'a, F: Factory> Pair<'a, F> {
         loop {
             let before = self.last;
             self.proposed = Default::default();
-            self.sides.iter_mut().for_each(|side| side.effects = Effects::default());
+            self.sides
+                .iter_mut()
+                .for_each(|side| (side.effects, side.batches) = Default::default());
             self.pass(round)?;
             let entries = self.last.get() - before.get();
-            let writes = self.sides.iter().position(|side| side.effects.batches > entries);
+            let writes = self.sides.iter().position(|side| side.batches > entries);
             let mut others = self.proposed[1 - writer].iter();
             let owed = others.find(|(field, _)| !self.proposed[writer].contains_key(field));
             let what = match (owed, writes) {
@@ -196,28 +219,30 @@ impl<'a, F: Factory> Pair<'a, F> {
         }
     }
 
-    /// Compares what both have published and sent, their rows, and all fields of their machines.
-    pub(super) fn compare_memory(&mut self) -> Result<(), String> {
+    /// Compares what both have published and sent, their rows, and all fields of their states.
+    pub(super) fn compare_memory(&self, meant: &mut Meant) -> Result<(), String> {
         let [a, b] = &self.sides;
-        fields::compare("effects", &a.effects, &b.effects)?;
+        fields::compare(meant, "effects", &a.effects, &b.effects)?;
         let [a, b] = [a, b].map(|it| it.view.as_ref());
-        fields::compare("view", &a, &b)?;
+        fields::compare(meant, "view", &a, &b)?;
         let [a, b] = [a, b].map(|it| it.map(|view| view.kv().hash_stored()));
-        fields::compare("rows", &a, &b)?;
-        let sent =
-            self.sides.each_mut().map(|it| replicas::isolate(it, &self.config, self.opened_at));
+        fields::compare(meant, "rows", &a, &b)?;
         let [a, b] = self.sides.each_ref().map(|it| it.factory.memory(&it.replica, &it.state));
-        let (Some([replica, state]), Some([twin_replica, twin_state])) = (a, b) else {
-            return Ok(());
-        };
-        fields::compare("state", state, twin_state)?;
-        let [Some(a), Some(b)] = sent else { return Ok(()) };
-        fields::compare("campaign", &a, &b)?;
-        fields::compare("replica", replica, twin_replica)
+        let (Some([_, state]), Some([_, twin_state])) = (a, b) else { return Ok(()) };
+        fields::compare(meant, "state", state, twin_state)
+    }
+
+    /// Returns both sides, and their time.
+    pub(super) fn finish(self) -> ([Stand<'a, F>; 2], Time) {
+        (self.sides, self.now)
     }
 
     /// Makes the running member's newest call of each kind again, and compares the answers.
-    pub(super) fn compare_service(&mut self, inputs: &Inputs) -> Result<(), String> {
+    pub(super) fn compare_service(
+        &mut self,
+        inputs: &Inputs,
+        meant: &mut Meant,
+    ) -> Result<(), String> {
         self.writer = None;
         for (number, call) in (0..).zip(inputs.newest.iter().filter(|it| is_call(it))) {
             let mut call = call.clone();
@@ -227,7 +252,7 @@ impl<'a, F: Factory> Pair<'a, F> {
             self.sides.iter_mut().for_each(|side| side.effects = Effects::default());
             self.give_both(&call);
             while self.answer(0) || self.answer(1) {}
-            fields::compare("service", &self.sides[0].effects, &self.sides[1].effects)?;
+            fields::compare(meant, "service", &self.sides[0].effects, &self.sides[1].effects)?;
         }
         self.sides.iter().for_each(|side| side.factory.check_state(&side.state));
         Ok(())
@@ -238,6 +263,11 @@ impl<'a, F: Factory> Pair<'a, F> {
 fn is_call(input: &StateInput) -> bool {
     use StateInput::{Ask, ChangeRequest, Limits, Read, Request};
     matches!(input, Request { .. } | Read { .. } | Ask { .. } | ChangeRequest { .. } | Limits(_))
+}
+
+fn has_followers(input: &StateInput) -> bool {
+    let StateInput::FromReplica(ToState::Followers(followers)) = input else { return false };
+    !followers.active.is_empty()
 }
 
 fn is_report(input: &StateInput) -> bool {

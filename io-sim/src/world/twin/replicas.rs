@@ -1,22 +1,33 @@
-//! Cuts a replica off until it has given up its role, and stands for election.
+//! Compares a running replica with its twins: first cut off, until it has given up its role and
+//! stands for election, and then among scripted peers.
 
 use std::collections::BTreeSet;
 
 use quorate_core::Machine as _;
 use quorate_core::ids::MemberId;
 use quorate_core::member::{Config, ReplicaInput, ReplicaOutput};
+use quorate_core::storage::LogContents;
 use quorate_core::time::Time;
 use quorate_proto::raftpb::MessageType;
 
+use super::fields;
+use super::meant::Meant;
+use super::pair::Pair;
+use super::peers::Peers;
 use super::stand::Stand;
 use crate::world::factory::Factory;
+use crate::world::rng::Rng;
 
 /// A leader steps down within two election timeouts, and everybody stands within two more.
 const ELECTION_TIMEOUTS: u32 = 4;
+/// Election timeouts for which a replica is cut off.
+const ISOLATED_ELECTIONS: u32 = ELECTION_TIMEOUTS + 3;
+/// Scripts that are drawn for each running replica.
+const SCRIPTS_DRAWN: usize = 3;
 
 /// A message of a replica that is cut off.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Sent {
+struct Sent {
     to: MemberId,
     kind: MessageType,
     term: u64,
@@ -24,9 +35,53 @@ pub(super) struct Sent {
     log_term: u64,
 }
 
-/// Returns the messages that the replica sends then. Returns `None` if its log grows meanwhile: a
+/// Compares the replicas of a pair. `log` has their term and their last entry.
+pub(super) fn compare<F: Factory>(
+    pair: Pair<'_, F>,
+    config: &Config,
+    log: LogContents,
+    surroundings: &[ReplicaInput],
+    meant: &mut Meant,
+    rng: &mut Rng,
+) -> Result<(), String> {
+    let (mut sides, now) = pair.finish();
+    let [Some(sent), twin_sent] = sides.each_mut().map(|side| isolate(side, config, now)) else {
+        return Ok(());
+    };
+    let now = now + ISOLATED_ELECTIONS * config.election_timeout + config.heartbeat_interval;
+    let [Stand { factory, replica, state, .. }, twin] = sides;
+    let mut peers = Peers::new(factory, config, [replica, twin.replica], log, now);
+    let compare_fields = |peers: &Peers<'_, F>, meant: &mut Meant| {
+        let memory = peers.replicas().map(|replica| factory.memory(replica, &state));
+        let [Some([running, _]), Some([twin, _])] = memory else { return Ok(()) };
+        fields::compare(meant, "replica", running, twin)
+    };
+    if let Some(twin_sent) = twin_sent {
+        fields::compare(meant, "campaign", &sent, &twin_sent)?;
+        peers.end_campaigns();
+        compare_fields(&peers, meant)?;
+    }
+    peers.form_cluster();
+    peers.open_twin()?;
+    peers.settle(surroundings);
+    for _ in 0..SCRIPTS_DRAWN {
+        let (name, script) = *rng.pick(&Peers::SCRIPTS);
+        peers.is_comparing = true;
+        script(&mut peers);
+        peers.replace_leader();
+        if let Some(what) = peers.difference {
+            return Err(format!("during {name}, {what}"));
+        }
+        peers.open_twin()?;
+        peers.settle(surroundings);
+        compare_fields(&peers, meant).map_err(|what| format!("after {name}, {what}"))?;
+    }
+    Ok(())
+}
+
+/// Returns the messages of a replica that is cut off. Returns `None` if its log grows meanwhile: a
 /// sole voter begins a term with each start, and a leader appends what it held during a handover.
-pub(super) fn isolate<F: Factory>(
+fn isolate<F: Factory>(
     side: &mut Stand<'_, F>,
     config: &Config,
     from: Time,
@@ -34,7 +89,7 @@ pub(super) fn isolate<F: Factory>(
     let Stand { factory, replica, .. } = side;
     let settled = from + ELECTION_TIMEOUTS * config.election_timeout;
     let (mut now, mut sent) = (from, BTreeSet::new());
-    while now < settled + 3 * config.election_timeout {
+    while now < from + ISOLATED_ELECTIONS * config.election_timeout {
         now += config.heartbeat_interval;
         replica.handle_timeout(now);
         while let Some(output) = replica.poll_output() {

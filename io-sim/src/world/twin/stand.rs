@@ -24,6 +24,8 @@ pub(super) struct Stand<'a, F: Factory> {
     /// Proposals and barriers that wait for an answer.
     pub(super) asked: Vec<ToReplica>,
     pub(super) effects: Effects,
+    /// The number of batches that it has written.
+    pub(super) batches: u64,
 }
 
 /// The effects of a state outside itself.
@@ -33,7 +35,6 @@ pub(super) struct Effects {
     pub(super) reads: Vec<Result<i64, Refusal>>,
     /// Receiver and kind of its messages.
     pub(super) sent: BTreeSet<(MemberId, String)>,
-    pub(super) batches: u64,
     pub(super) has_halted: bool,
 }
 
@@ -53,6 +54,7 @@ impl<'a, F: Factory> Stand<'a, F> {
             view,
             asked: Vec::new(),
             effects: Effects::default(),
+            batches: 0,
         }
     }
 
@@ -63,6 +65,11 @@ impl<'a, F: Factory> Stand<'a, F> {
     pub(super) fn give(&mut self, now: Time, input: StateInput) {
         self.state.handle(now, input);
         self.drain(now);
+    }
+
+    /// Installs its own store as the leader's snapshot.
+    pub(super) fn repair(&mut self, now: Time) {
+        self.give(now, StateInput::Installed { snapshot: Arc::new(self.store.clone()) });
     }
 
     /// Fires the timers that are due.
@@ -82,7 +89,7 @@ impl<'a, F: Factory> Stand<'a, F> {
     fn execute(&mut self, now: Time, output: StateOutput) {
         match output {
             StateOutput::Store(batch) => {
-                self.effects.batches += 1;
+                self.batches += 1;
                 self.store.apply(&batch.writes);
                 let (number, snapshot) = (batch.number, Arc::new(self.store.clone()));
                 self.state.handle(now, StateInput::Stored { number, snapshot });
@@ -97,7 +104,10 @@ impl<'a, F: Factory> Stand<'a, F> {
             }
             // The replica stays at the entry at which the twin was opened.
             StateOutput::ToReplica(
-                it @ (ToReplica::Published { .. } | ToReplica::WantSnapshot),
+                it @ (ToReplica::Published { .. }
+                | ToReplica::Watched { .. }
+                | ToReplica::Paused { .. }
+                | ToReplica::WantSnapshot),
             ) => {
                 self.replica.handle(now, ReplicaInput::FromState(it));
             }
