@@ -19,6 +19,7 @@ use super::node::Node;
 use super::observe::Observer;
 use super::queue::Class;
 use super::table::Content;
+use super::troubles::Trouble;
 
 /// A message on its way; members are given by number.
 #[derive(Clone)]
@@ -44,7 +45,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         message: PeerMessage,
         snapshot: Option<Content>,
     ) {
+        let receiver = to;
         let Some(to) = self.route(from, to) else {
+            self.note_lost(from, to, &message);
             if message.message.as_ref().map(MessageClass::of) == Some(MessageClass::Snapshot) {
                 self.learn(from, MILLISECOND, ReplicaInput::SnapshotSent { to, delivered: false });
             }
@@ -56,7 +59,18 @@ impl<F: Factory, O: Observer> World<F, O> {
         if class == MessageClass::Snapshot && snapshot.is_none() {
             return self.fail_snapshot(from, &message);
         }
-        match self.network.send(now, places.0, places.1, class as usize) {
+        let reordered = self.network.counts.reordered;
+        let fate = self.network.send(now, places.0, places.1, class as usize);
+        match fate {
+            Fate::Lost | Fate::Arrives { astray: Some(_), .. } => {
+                self.note_lost(from, receiver, &message);
+            }
+            Fate::Arrives { at, .. } if self.network.counts.reordered > reordered => {
+                self.trouble(from, Trouble::LostMessage(receiver), at);
+            }
+            Fate::Arrives { at, .. } => self.note_message(from, to, at),
+        }
+        match fate {
             Fate::Lost if class == MessageClass::Snapshot => self.fail_snapshot(from, &message),
             Fate::Lost => {
                 let to = self.nodes[to].config.member;
@@ -88,6 +102,15 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
+    fn note_lost(&mut self, from: usize, to: MemberId, message: &PeerMessage) {
+        self.trouble(from, Trouble::LostMessage(to), 0);
+        let waiter = match message.message {
+            Some(Message::ChangeRefusal(_)) => self.machine_of(to),
+            _ => is_proposal(message).then_some(from),
+        };
+        waiter.inspect(|node| self.trouble(*node, Trouble::LostProposal, 0));
+    }
+
     /// The machine at which a connection to that member ends. The sender tries each URL in turn.
     fn route(&self, from: usize, to: MemberId) -> Option<usize> {
         let sender = &self.nodes[from];
@@ -108,6 +131,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn fail_snapshot(&mut self, from: usize, message: &PeerMessage) {
         let to = receiver_of(message);
         let input = ReplicaInput::SnapshotSent { to, delivered: false };
+        self.trouble(from, Trouble::LostMessage(to), self.now() + 50 * MILLISECOND);
         self.learn(from, 50 * MILLISECOND, input);
     }
 
@@ -137,6 +161,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.send_copy(rest, &transit, &content);
             }
         }
+        self.trouble(transit.to, Trouble::Snapshot, at + rest);
         let event = Event::ArriveSnapshot(Box::new((transit, content)));
         self.queue.push(at + rest, Class::Network, event);
     }
@@ -175,11 +200,11 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
         }
         if !is_whole {
-            return;
+            return self.note_lost(from, self.nodes[to].config.member, &message);
         }
         self.refuse_falsely(at, from);
         self.note_taken(at, from, kind);
-        let (from, created_at) = sender;
+        let (origin, (from, created_at)) = (from, sender);
         self.nodes[at].host.files.senders.entry(from).or_insert(created_at);
         let Some(message) = message.message else { return };
         match StateInput::from_peer(from, message) {
@@ -189,6 +214,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             Err(mut message) => {
                 if self.etcd.disguise(self.now(), at, &self.nodes[at], &mut message) {
                     self.give_replica(at, ReplicaInput::Peer { from, message });
+                } else {
+                    let message = PeerMessage { message: Some(Message::Raft(message)) };
+                    self.note_lost(origin, self.nodes[at].id(), &message);
                 }
             }
         }

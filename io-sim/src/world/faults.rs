@@ -10,6 +10,7 @@ use super::observe::{Observation, Observer, Stop};
 use super::plan::numbers::EXACT_PACE;
 use super::plan::{Direction, Fault};
 use super::queue::Class;
+use super::troubles::Trouble;
 use super::turns::PlannedCrash;
 
 impl<F: Factory, O: Observer> World<F, O> {
@@ -29,6 +30,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         });
         if self.inflict(fault) {
             self.count_fired(fault.word());
+            (0..self.nodes.len()).for_each(|node| self.survey(node));
         }
     }
 
@@ -137,6 +139,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.nodes[node].paused_until = self.nodes[node].paused_until.max(until);
         let member = self.nodes[node].id();
         self.tell(&Observation::Paused { member, is_frozen: frozen == 1 });
+        self.trouble_for(node, Trouble::Pause, rest);
         let still = if frozen == 1 { rest } else { 0 };
         self.end_after(node, rest, Ending::Pause(still));
         true
@@ -182,6 +185,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         match fault {
             Fault::SlowDisk { rest, .. } => self.end_after(node, rest, Ending::SlowDisk),
             Fault::HangDisk { rest, .. } => self.end_after(node, rest, Ending::HungDisk(rest)),
+            // The small files beside the log wait, too.
+            Fault::StallDisk { rest, .. } => self.trouble_for(node, Trouble::SlowLog, rest),
             _ => {}
         }
         true

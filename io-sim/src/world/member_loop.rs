@@ -17,11 +17,12 @@ use super::driver::{Event, World};
 use super::factory::Factory;
 use super::inbox::Arrival;
 use super::node::Part;
-use super::observe::{CallId, Observer, Stop, Verdict};
+use super::observe::{CallId, Observer, Sent, Stop, Verdict};
 use super::order::Course;
 use super::queue::Class;
 use super::recorded::Replay;
 use super::shell_observation::ShellObservation;
+use super::troubles::Trouble;
 use super::turns::{PlannedCrash, has_room};
 
 impl<F: Factory, O: Observer> World<F, O> {
@@ -57,6 +58,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Schedules a turn if inputs are ready, and the end of a hold that has begun.
     fn follow_inbox(&mut self, node: usize, part: Part, held_until: Option<u64>) {
         if let Some(at) = held_until {
+            self.note_step(node, part, at);
             self.queue.push(at, Class::Machine, Event::Release(node, self.nodes[node].boot, part));
         }
         if self.nodes[node].ready_inputs(part) > 0 {
@@ -97,6 +99,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let turn = &mut self.nodes[node].turns[part as usize];
         (turn.is_due, turn.is_running) = (false, true);
         turn.busy_until = turn.busy_until.max(now + busy);
+        self.note_step(node, part, now + busy);
         self.trace.begin(now, node, part as u8);
         self.feed(node, part);
         match part {
@@ -152,11 +155,19 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.trace.take(&input);
         self.nodes[node].conf_state_index.follow(&input);
         self.twins.note_replica(node, &input);
+        match input {
+            ReplicaInput::TransferLeader { .. } => self.trouble(node, Trouble::HandoverRequest, 0),
+            ReplicaInput::ConnectionRefused { by } => {
+                self.trouble(node, Trouble::RefusedConnection(by), 0);
+            }
+            _ => {}
+        }
         if let ReplicaInput::Peer { from, message } = &input {
             let accepts = message.r#type() == MessageType::MsgAppResp && !message.reject;
             let acknowledged = LogIndex(if accepts { message.index } else { 0 });
             let (member, from) = (self.nodes[node].id(), *from);
             self.tell_shell(&ShellObservation::Heard { member, from, clock, acknowledged });
+            self.tell_shell(&ShellObservation::Took(Sent::of(from, member, message)));
         }
         let Some(machines) = &mut self.nodes[node].machines else { return };
         self.factory.handle_replica(&mut machines.replica, clock, input);

@@ -13,7 +13,8 @@ use quorate_proto::etcdserverpb::WatchCreateRequest;
 use quorate_proto::raftpb::ConfChange;
 use quorate_proto::usage::limits_request::Change;
 
-use super::observe::{CallId, ClientId, Operation};
+use super::observe::{CallId, ClientId, Operation, Sent};
+pub use super::troubles::{Timing, Trouble};
 
 /// An event in a member's shell.
 #[non_exhaustive]
@@ -23,6 +24,12 @@ pub enum ShellObservation<'a> {
     /// A member published a view. Its shell answers `MemberList`, `Status` and the questions about
     /// users and roles from that.
     Published(&'a View),
+    /// A member was compared with its twin.
+    #[non_exhaustive]
+    TwinCompared {
+        /// The fields that are meant to differ, but have not differed in this run so far.
+        unneeded: &'a [&'static str],
+    },
     /// A member wrote a log message for its operator.
     Noted {
         /// The member.
@@ -190,6 +197,28 @@ pub enum ShellObservation<'a> {
         number: u64,
         /// The lease that the call has got.
         granted: Option<i64>,
+    },
+    /// The world has these times, and reports all that departs from them. Follows `Configured`.
+    Timed(Timing),
+    /// A member begins to run with this configuration.
+    Opened(&'a Config),
+    /// A member's replica took this message.
+    Took(Sent),
+    /// The world hinders a member.
+    #[non_exhaustive]
+    Troubled {
+        /// The member.
+        member: MemberId,
+        /// The kind of trouble.
+        trouble: Trouble,
+        /// Its end, as far as that is known.
+        until: Time,
+    },
+    /// Time has passed.
+    #[non_exhaustive]
+    Elapsed {
+        /// Since when no sound message, sync or turn was under way; the present time if one is.
+        idle_since: Time,
     },
 }
 

@@ -57,6 +57,7 @@ pub(super) const fn is_in_stray(seen: &ShellObservation<'_>) -> bool {
         seen,
         ShellObservation::Noted { member: STRAY, .. }
             | ShellObservation::Heard { member: STRAY, .. }
+            | ShellObservation::Took(Sent { to: STRAY, .. })
             | ShellObservation::FollowersFound { member: STRAY, .. }
             | ShellObservation::LeaderKnown { member: STRAY, .. }
             | ShellObservation::FollowersKnown { member: STRAY, .. }
