@@ -5,7 +5,7 @@
 //!                                    |   reconfig, version, compaction, bounds, progress,
 //!                                    |   liveness, history, retention, admin, etcd, facts,
 //!                                    |   prompt, failover, rest, replies, catch-up, fitness,
-//!                                    |   abandoned, admission: at once
+//!                                    |   abandoned, admission, cause: at once
 //!                                    +-- Recorder --at the end--> linear, watch, locks, restore
 //! ```
 //!
@@ -37,6 +37,7 @@ pub mod auth;
 mod backup;
 pub mod bounds;
 mod catch_up;
+mod cause;
 mod cluster;
 pub mod compaction;
 pub mod durability;
@@ -112,6 +113,7 @@ pub struct Oracles {
     rest: rest::AtRest,
     replies: replies::Replies,
     catch_up: catch_up::CatchUp,
+    causes: cause::Causes,
     recorder: Recorder,
     settings: Settings,
     /// Whether the run came to its end, where the whole history is checked.
@@ -146,6 +148,7 @@ impl Oracles {
             lease: lease::Lease::new(pace),
             liveness: liveness::Liveness::new(pace),
             fitness: fitness::Fitness::new(pace),
+            causes: cause::Causes::new(pace),
             rights: auth::Rights::new(pace),
             admin: admin::Admin::new(pace.election_timeout),
             settings: Settings { lease_ttl_min, ..Settings::default() },
@@ -198,6 +201,7 @@ impl Observer for Oracles {
         self.rest.observe(at, seen)?;
         self.replies.observe(at, seen)?;
         self.catch_up.observe(at, seen)?;
+        self.causes.observe(at, seen)?;
         if matches!(seen, Observation::Finished { .. }) {
             self.is_finished = true;
             self.first_wrong = self.review_history();
@@ -230,6 +234,7 @@ impl Observer for Oracles {
         self.rest.observe_shell(at, seen)?;
         self.replies.observe_shell(at, seen)?;
         self.catch_up.observe_shell(at, seen)?;
+        self.causes.observe_shell(at, seen)?;
         self.etcd_member.observe_shell(at, seen)
     }
 

@@ -1,0 +1,281 @@
+//! Calls that wait, and calls that are refused.
+
+use std::collections::BTreeMap;
+
+use quorate_core::error::Refusal;
+use quorate_core::ids::{MemberId, Token};
+use quorate_core::member::{StateInput, StateOutput, ToReplica};
+use quorate_core::tight_limits::TightLimit;
+use quorate_core::time::Time;
+use quorate_core::{Request, Response};
+use quorate_io_sim::world::observe::{Observation, Operation, Outcome};
+use quorate_io_sim::world::shell_observation::{ShellObservation, Trouble};
+use quorate_proto::etcdserverpb::{self as pb, request_op};
+
+use super::Checked;
+use super::table::{Cause, DETOUR_MAX, Effect, RECOVERY_MAX, REPORT_MAX, Reason, reason_for};
+use super::truth::Truth;
+use super::waits::{Elapsed, batch_delay};
+
+/// etcd's estimates of the bytes that a key and a lease need, besides key and value.
+const KEY_BYTES: u64 = 256;
+const LEASE_BYTES: u64 = 64;
+
+/// The way that a call takes through a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Way {
+    Write,
+    PhysicalCompaction,
+    Read,
+    Renewal,
+    /// It changes the members or the leader.
+    Admin,
+}
+
+#[derive(Debug)]
+struct Call {
+    member: MemberId,
+    called_at: Time,
+    way: Way,
+    needs_space: bool,
+    /// Since when its member's state has had it without answering.
+    waits_since: Option<Time>,
+    /// Whether its proposal may be lost. Only a new leader shows that to its member.
+    may_be_lost: bool,
+    /// Whether a snapshot may have covered its entry, which then has no answer.
+    may_be_skipped: bool,
+    /// The objection to a renewal. It is void if the lease had run out, and awaited its end.
+    objection: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Calls {
+    open: BTreeMap<Token, Call>,
+    /// The most proposals that each member may wait for.
+    pending: BTreeMap<MemberId, usize>,
+}
+
+fn way_of(operation: &Operation) -> Way {
+    let Operation::Request(request) = operation else { return Way::Read };
+    match request {
+        Request::Compact(compaction) if compaction.physical => Way::PhysicalCompaction,
+        Request::LeaseKeepAlive(_) => Way::Renewal,
+        Request::LeaseTimeToLive(_) => Way::Read,
+        Request::MemberAdd(_) | Request::MemberRemove(_) | Request::MemberUpdate(_) => Way::Admin,
+        Request::MemberPromote(_) | Request::MoveLeader(_) | Request::Downgrade(_) => Way::Admin,
+        _ => Way::Write,
+    }
+}
+
+fn bytes_needed(request: &Request) -> u64 {
+    fn of_put(put: &pb::PutRequest) -> u64 {
+        KEY_BYTES + (put.key.len() + put.value.len()) as u64
+    }
+    fn of_txn(txn: &pb::TxnRequest) -> u64 {
+        let of_op = |op: &pb::RequestOp| match &op.request {
+            Some(request_op::Request::RequestPut(put)) => of_put(put),
+            Some(request_op::Request::RequestTxn(nested)) => of_txn(nested),
+            _ => 0,
+        };
+        u64::max(txn.success.iter().map(of_op).sum(), txn.failure.iter().map(of_op).sum())
+    }
+    match request {
+        Request::Put(put) => of_put(put),
+        Request::Txn(txn) => of_txn(txn),
+        Request::LeaseGrant(_) => LEASE_BYTES,
+        _ => 0,
+    }
+}
+
+impl Call {
+    fn new(member: MemberId, called_at: Time, way: Way) -> Self {
+        let (needs_space, waits_since, may_be_lost, may_be_skipped, objection) = Default::default();
+        Self {
+            member,
+            called_at,
+            way,
+            needs_space,
+            waits_since,
+            may_be_lost,
+            may_be_skipped,
+            objection,
+        }
+    }
+
+    /// The time until which the world explains that it waits.
+    fn hindered_until(&self, truth: &Truth) -> Time {
+        let effects: &[Effect] = match self.way {
+            Way::Read | Way::Renewal => &[Effect::Delay, Effect::Retry],
+            _ if self.may_be_lost || self.may_be_skipped => return Time::FAR,
+            Way::Admin if truth.anywhere(Effect::Delay) >= self.called_at => return Time::FAR,
+            Way::Admin => &[Effect::Delay, Effect::Retry],
+            Way::PhysicalCompaction => &[Effect::Delay, Effect::Flush, Effect::Backlog],
+            Way::Write => &[Effect::Delay],
+        };
+        truth.serving(self.member, effects)
+    }
+
+    /// The time until which the world explains this refusal.
+    fn excused_until(&self, truth: &Truth, reason: Reason) -> Time {
+        let at_leader = |effect| truth.leader.map_or(Time::FAR, |leader| truth.at(leader, effect));
+        let any_member = || {
+            let hindered = truth.anywhere(Effect::Delay).max(truth.anywhere(Effect::Backlog));
+            hindered + truth.timers.longest(RECOVERY_MAX)
+        };
+        let effect = match reason {
+            Reason::Request => return Time::FAR,
+            Reason::AnyMember => return any_member(),
+            Reason::World(effect) => effect,
+        };
+        let elsewhere = match effect {
+            Effect::NoSpace if !self.needs_space => return Time::ZERO,
+            Effect::NoSpace if truth.has_had_full_disk => {
+                truth.short_of_space() + truth.timers.longest(REPORT_MAX)
+            }
+            Effect::Delay => self.hindered_until(truth).max(truth.at(self.member, Effect::Backlog)),
+            Effect::Unhealthy if self.way == Way::Admin => any_member(),
+            Effect::TooManyRequests if matches!(self.way, Way::Admin | Way::Renewal) => {
+                at_leader(effect).max(truth.leadership.1)
+            }
+            // The refusal may be that of an earlier leader.
+            Effect::Corrupt if matches!(self.way, Way::Read | Way::Renewal) => {
+                truth.anywhere(effect)
+            }
+            _ => Time::ZERO,
+        };
+        elsewhere.max(truth.at(self.member, effect))
+    }
+
+    fn check_refusal(&self, truth: &Truth, token: Token, refusal: Refusal) -> Checked {
+        let what = || format!("member {} refuses call {}: {refusal:?}", self.member, token.0);
+        match reason_for(refusal) {
+            None => Err(format!("{}, which has no row in the table", what())),
+            Some(reason) if self.excused_until(truth, reason) < self.called_at => Err(what()),
+            Some(_) => Ok(()),
+        }
+    }
+}
+
+impl Calls {
+    fn at(&mut self, member: MemberId) -> impl Iterator<Item = &mut Call> {
+        self.open.values_mut().filter(move |call| call.member == member)
+    }
+
+    pub(super) fn observe(&mut self, truth: &Truth, now: Time, seen: &Observation) -> Checked {
+        match seen {
+            Observation::Called { call, member, operation, .. } => {
+                self.open.insert(Token(call.0), Call::new(*member, now, way_of(operation)));
+            }
+            Observation::Returned { call, outcome, .. } => {
+                let Some(open) = self.open.remove(&Token(call.0)) else { return Ok(()) };
+                return match outcome {
+                    Outcome::Refused(refusal) => open.check_refusal(truth, Token(call.0), *refusal),
+                    Outcome::Response(Response::LeaseKeepAlive(renewed)) if renewed.ttl > 0 => {
+                        open.objection.map_or(Ok(()), Err)
+                    }
+                    _ => Ok(()),
+                };
+            }
+            Observation::Stopped { member, .. } => {
+                self.at(*member).for_each(|call| call.waits_since = None);
+            }
+            Observation::Role { member, role } if role.term > truth.term_of(*member) => {
+                self.at(*member).for_each(|call| call.may_be_lost = false);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn follow_shell(
+        &mut self,
+        truth: &mut Truth,
+        now: Time,
+        seen: &ShellObservation<'_>,
+    ) {
+        match *seen {
+            ShellObservation::Fed { member, input, .. } => {
+                self.follow_input(truth, now, member, input)
+            }
+            ShellObservation::Emitted {
+                output: StateOutput::Respond { token, .. } | StateOutput::ReadReady { token, .. },
+                ..
+            } => _ = self.open.entry(*token).and_modify(|call| call.waits_since = None),
+            ShellObservation::Troubled { member, trouble: Trouble::LostProposal, .. } => {
+                self.at(member).for_each(|call| call.may_be_lost = true);
+            }
+            ShellObservation::Published(view) => {
+                self.note_pending(truth, now, view.facts().member, view.facts().pending);
+            }
+            ShellObservation::Emitted {
+                member,
+                output: StateOutput::ToReplica(ToReplica::Propose { .. }),
+            } => {
+                let pending = self.pending.get(&member).map_or(1, |before| before + 1);
+                self.note_pending(truth, now, member, pending);
+            }
+            _ => {}
+        }
+    }
+
+    fn note_pending(&mut self, truth: &mut Truth, now: Time, id: MemberId, pending: usize) {
+        self.pending.insert(id, pending);
+        let room = truth.config.tight_limits.bound(TightLimit::PendingRequests, usize::MAX);
+        // One turn may add as many requests as it answers.
+        truth.set(now, id, Cause::Overload, pending >= room / 2);
+    }
+
+    fn follow_input(&mut self, truth: &mut Truth, now: Time, id: MemberId, input: &StateInput) {
+        match input {
+            StateInput::Read { token } => {
+                let Some(call) = self.open.get_mut(token) else { return };
+                (call.way, call.waits_since) = (Way::Read, Some(now));
+            }
+            StateInput::Request { token, request, .. } => {
+                let needed = bytes_needed(request);
+                let used = truth.members.get(&id).map_or(0, |member| member.store_bytes);
+                if needed > 0 && used + needed >= truth.quota {
+                    truth.note(id, Cause::Quota, now);
+                }
+                let Some(call) = self.open.get_mut(token) else { return };
+                (call.needs_space, call.waits_since) = (needed > 0, Some(now));
+            }
+            StateInput::CallEnded { token } => _ = self.open.remove(token),
+            StateInput::Installed { .. } => self.at(id).for_each(|call| call.may_be_skipped = true),
+            _ => {}
+        }
+    }
+
+    pub(super) fn check(&mut self, truth: &Truth, elapsed: Elapsed) -> Checked {
+        for (token, call) in &mut self.open {
+            let Some(since) = call.waits_since else { continue };
+            let (member, way) = (call.member, call.way);
+            if truth.at(member, Effect::Delay) >= elapsed.now {
+                continue;
+            }
+            let mut due = since.max(call.hindered_until(truth));
+            // The leader asks its fastest followers first, and one of them may have failed.
+            if due < elapsed.now && truth.anywhere(Effect::Delay) >= since {
+                due += batch_delay(truth).max(truth.timers.longest(DETOUR_MAX));
+            }
+            // Batches may fill a tiny window of appends, again and again.
+            if truth.is_tiny(TightLimit::AppendsInFlight) {
+                due = due.max(elapsed.idle_since) + batch_delay(truth);
+            }
+            if way == Way::PhysicalCompaction && truth.is_tiny(TightLimit::CompactedKeys) {
+                due = due.max(elapsed.idle_since);
+            }
+            if !elapsed.is_late(truth, member, due) {
+                continue;
+            }
+            let ms = elapsed.ms_since(since);
+            let what =
+                format!("call {} ({way:?}) has waited at member {member} for {ms} ms", token.0);
+            if way != Way::Renewal {
+                return Err(what);
+            }
+            call.objection.get_or_insert(what);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,73 @@
+//! Watch events that leave their member late.
+//!
+//! An event is due when its member has applied it, its watch exists, and its stream has room.
+
+use std::collections::BTreeMap;
+
+use quorate_core::ids::{MemberId, StreamId};
+use quorate_core::member::{StateInput, StateOutput};
+use quorate_core::time::Time;
+use quorate_io_sim::world::shell_observation::ShellObservation;
+
+use super::Checked;
+use super::table::Effect;
+use super::truth::Truth;
+use super::waits::Elapsed;
+
+#[derive(Debug, Default)]
+struct Hub {
+    revision: i64,
+    /// Its revision when the world was last idle and nothing hindered it, and that time.
+    settled: (i64, Time),
+    /// When each stream last got a request or room.
+    streams: BTreeMap<StreamId, Time>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Events {
+    hubs: BTreeMap<MemberId, Hub>,
+}
+
+impl Events {
+    pub(super) fn note_elapsed(&mut self, truth: &Truth, elapsed: Elapsed) {
+        for (id, hub) in self.hubs.iter_mut().filter(|_| elapsed.idle_since < elapsed.now) {
+            if truth.at(*id, Effect::LateEvents) < elapsed.idle_since {
+                hub.settled = (hub.revision, elapsed.idle_since);
+            }
+        }
+    }
+
+    pub(super) fn observe_shell(&mut self, now: Time, seen: &ShellObservation<'_>) -> Checked {
+        match *seen {
+            ShellObservation::Opened(config) => _ = self.hubs.remove(&config.member),
+            ShellObservation::Published(view) => {
+                self.hub(view.facts().member).revision = view.kv().revision().get();
+            }
+            ShellObservation::Fed { member, input, .. } => match input {
+                StateInput::StreamMessage { stream, .. }
+                | StateInput::StreamReady { stream, .. } => {
+                    self.hub(member).streams.insert(*stream, now);
+                }
+                StateInput::StreamClosed { stream } => _ = self.hub(member).streams.remove(stream),
+                _ => {}
+            },
+            ShellObservation::Emitted { member, output: StateOutput::Stream { stream, frame } } => {
+                let first = frame.events.first().and_then(|event| event.kv.as_ref());
+                let Some(revision) = first.map(|kv| kv.mod_revision) else { return Ok(()) };
+                let Hub { settled: (known, idle_at), streams, .. } = self.hub(member);
+                if revision <= *known && streams.get(stream).is_some_and(|at| at < idle_at) {
+                    let (stream, ms) = (stream.0, now.since(*idle_at).as_millis());
+                    return Err(format!(
+                        "member {member} sends revision {revision} to stream {stream} {ms} ms late"
+                    ));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn hub(&mut self, member: MemberId) -> &mut Hub {
+        self.hubs.entry(member).or_default()
+    }
+}

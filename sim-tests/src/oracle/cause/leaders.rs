@@ -1,0 +1,298 @@
+//! Each way in which a cluster loses its leader, and the time without one.
+//!
+//! ```text
+//!   trouble --> silence --> a voter asks for a pre-vote or grants one, a leader steps down
+//!   a request, a sick disk, a priority --> a leader hands over
+//! ```
+//!
+//! Raft elects nobody beside a leader without a majority of pre-votes or a handover.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use prost::Message as _;
+use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::member::{StateInput, StateOutput, ToReplica};
+use quorate_core::time::{Duration, Time};
+use quorate_core::{Request, Role};
+use quorate_io_sim::world::observe::{Observation, Sent};
+use quorate_io_sim::world::shell_observation::ShellObservation;
+use quorate_proto::raftpb::{ConfChange, ConfChangeType, MessageType};
+
+use super::Checked;
+use super::excuses::Place;
+use super::table::{Cause, ELECTION_MAX, Effect, PROBATION_MIN, Span};
+use super::truth::{Member, Truth, follow_since};
+use super::waits::Elapsed;
+
+/// The part of an election timeout by which a leader's disk may be later than a majority's.
+const LOG_LAG_PART: u32 = 40;
+
+/// The messages that a member has had from one peer.
+#[derive(Clone, Copy, Debug, Default)]
+struct Contact {
+    heard_at: Time,
+    /// The end of the last silence that was longer than the tolerance.
+    missed_until: Time,
+    acknowledged: LogIndex,
+}
+
+#[derive(Debug, Default)]
+struct Voter {
+    contacts: BTreeMap<MemberId, Contact>,
+    /// The last role in which it had a leader.
+    followed: Role,
+    /// The number and the first entry of each batch that its log has not synced.
+    unsynced: VecDeque<(u64, LogIndex)>,
+    /// Since when a quorum has had such an entry.
+    behind_since: Option<Time>,
+    /// Whether its removal was requested.
+    is_asked_to_go: bool,
+    /// Whether its state has a request to hand over, and has not passed that on.
+    is_asked_to_move: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Leaders {
+    voters: BTreeMap<MemberId, Voter>,
+    /// The shortest silence after which a leader counts as lost.
+    tolerance: Duration,
+}
+
+impl Leaders {
+    pub(super) fn new(truth: &Truth) -> Self {
+        let (heartbeat, election) =
+            (truth.config.heartbeat_interval, truth.config.election_timeout);
+        let tolerance = match truth.config.has_fast_failover {
+            true => 3 * heartbeat.max(election / 10),
+            // Raft counts whole ticks, and the first one may come at once.
+            false => election.saturating_sub(2 * heartbeat),
+        };
+        let tolerance = truth.timers.pace.shortest(tolerance) * 19 / 20;
+        Self { voters: BTreeMap::new(), tolerance }
+    }
+
+    fn voter(&mut self, id: MemberId) -> &mut Voter {
+        self.voters.entry(id).or_default()
+    }
+
+    pub(super) fn observe(&mut self, truth: &mut Truth, now: Time, seen: &Observation) -> Checked {
+        match seen {
+            Observation::Sent(sent) => return self.check_message(truth, now, sent),
+            Observation::Role { member, role } => {
+                if role.leader.is_some() {
+                    self.voter(*member).followed = *role;
+                }
+                let is_same_term = role.term == truth.leadership.0.term;
+                if truth.leader == Some(*member) && is_same_term && !role.is_leader {
+                    return self.check_step_down(truth, now, *member);
+                }
+                if is_same_term && role.leader.is_none() {
+                    return self.check_candidacy(truth, now, *member);
+                }
+            }
+            Observation::Stopped { member, .. } => {
+                let voter = self.voter(*member);
+                *voter = Voter { is_asked_to_go: voter.is_asked_to_go, ..Voter::default() };
+            }
+            Observation::Persisting { member, number, entries, .. } => {
+                let first = entries.first().map(|entry| (*number, entry.index));
+                self.voter(*member).unsynced.extend(first);
+            }
+            Observation::Persisted { member, number } => {
+                self.voter(*member).unsynced.retain(|(other, _)| other > number);
+                self.compare_logs(truth, now, *member);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn follow_shell(
+        &mut self,
+        truth: &mut Truth,
+        now: Time,
+        seen: &ShellObservation<'_>,
+    ) {
+        match *seen {
+            ShellObservation::Took(message) => self.follow_message(truth, now, message),
+            ShellObservation::Fed {
+                member,
+                input: StateInput::Request { request: Request::MoveLeader(_), .. },
+                ..
+            } => self.voter(member).is_asked_to_move = true,
+            ShellObservation::Fed { input, .. } => {
+                if let Some(asked) = asked_to_go(input) {
+                    self.voter(asked).is_asked_to_go = true;
+                }
+            }
+            // The request may have waited for another change, or for a leader.
+            ShellObservation::Emitted {
+                member,
+                output: StateOutput::ToReplica(ToReplica::TransferLeader { .. }),
+            } => {
+                let voter = self.voter(member);
+                let is_asked = std::mem::take(&mut voter.is_asked_to_move) || voter.is_asked_to_go;
+                if !is_asked && truth.at(member, Effect::StepDown) < now {
+                    return;
+                }
+                let until = truth.at(member, Effect::LateEvents).max(now);
+                truth.note(
+                    member,
+                    Cause::HandoverRequest,
+                    if until == Time::FAR { now } else { until },
+                );
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes a message by which a leader and a follower know of each other.
+    fn follow_message(&mut self, truth: &mut Truth, now: Time, message: Sent) {
+        use MessageType::{MsgApp, MsgAppResp, MsgHeartbeat, MsgHeartbeatResp};
+        let is_sign = matches!(message.kind, MsgApp | MsgAppResp | MsgHeartbeat | MsgHeartbeatResp);
+        // A member without data does not count for a quorum.
+        let is_blank = message.reject && message.index == LogIndex(0);
+        if !is_sign || is_blank || message.term < truth.term_of(message.to) {
+            return;
+        }
+        let tolerance = self.tolerance;
+        let contact = self.voter(message.to).contacts.entry(message.from).or_default();
+        if now.since(contact.heard_at) >= tolerance {
+            contact.missed_until = now;
+        }
+        contact.heard_at = now;
+        if message.kind == MsgAppResp && !message.reject {
+            contact.acknowledged = message.index.max(contact.acknowledged);
+        }
+        self.compare_logs(truth, now, message.to);
+    }
+
+    /// Notes if the leader's disk lacks an entry for long that a quorum of the others has. A stall
+    /// of all disks is no reason for another leader.
+    fn compare_logs(&mut self, truth: &mut Truth, now: Time, id: MemberId) {
+        let Some((_, leader)) = truth.leading().filter(|(leader, _)| *leader == id) else { return };
+        let voter = self.voter(id);
+        let is_behind = voter.unsynced.front().is_some_and(|(_, index)| {
+            let others = leader.voters.iter().filter_map(|other| voter.contacts.get(other));
+            others.filter(|other| other.acknowledged >= *index).count() > leader.voters.len() / 2
+        });
+        let lag_max = truth.config.election_timeout / LOG_LAG_PART;
+        if voter.behind_since.is_some_and(|since| now.since(since) >= lag_max) {
+            truth.note(id, Cause::LogBehindQuorum, now);
+        }
+        follow_since(&mut voter.behind_since, now, is_behind);
+    }
+
+    /// Whether a member has recently not heard a peer, and the world explains that.
+    fn misses(&mut self, truth: &Truth, now: Time, id: MemberId, peer: MemberId) -> bool {
+        if truth.members.get(&peer).is_some_and(|peer| peer.awaits_snapshot_since.is_some()) {
+            return true;
+        }
+        let contact = self.voter(id).contacts.get(&peer).copied().unwrap_or_default();
+        let is_silent = now.since(contact.heard_at) >= self.tolerance;
+        let until = if is_silent { now } else { contact.missed_until };
+        let recently = truth.timers.longest(Span::Heartbeats(2));
+        now <= until + recently && until <= truth.between(id, peer, Effect::Silence) + recently
+    }
+
+    fn check_message(&mut self, truth: &mut Truth, now: Time, sent: &Sent) -> Checked {
+        let (Some(leader), id) = (truth.leader, sent.from) else { return Ok(()) };
+        match sent.kind {
+            MessageType::MsgTimeoutNow if id == leader => self.check_handover(truth, now, sent),
+            MessageType::MsgPreVote | MessageType::MsgPreVoteResp
+                if !sent.reject && sent.term > truth.leadership.0.term =>
+            {
+                self.check_candidacy(truth, now, id)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_candidacy(&mut self, truth: &mut Truth, now: Time, id: MemberId) -> Checked {
+        let Some((leader, Member { voters, role, .. })) = truth.leading() else { return Ok(()) };
+        let is_follower =
+            self.voter(id).followed.term == role.term && truth.term_of(id) == role.term;
+        let on_link = truth.excuses.until(Place::link(id, leader), Effect::Candidacy);
+        let is_excused = !is_follower
+            || !voters.contains(&id)
+            || now <= truth.at(id, Effect::Candidacy).max(on_link)
+            || id != leader && self.misses(truth, now, id, leader);
+        if !is_excused {
+            return Err(format!("member {id} gives up its leader, member {leader}"));
+        }
+        // It ignores its leader during the turn of the candidate that it backs.
+        truth.excuses.note(Place::link(id, leader), Cause::PromisedVote, now);
+        Ok(())
+    }
+
+    fn check_handover(&mut self, truth: &mut Truth, now: Time, sent: &Sent) -> Checked {
+        let Sent { from, to, .. } = *sent;
+        self.compare_logs(truth, now, from);
+        let is_preferred = match (truth.members.get(&from), truth.members.get(&to)) {
+            (Some(leader), Some(successor)) => {
+                let known_since = truth.leadership.1;
+                successor.priority > leader.priority
+                    && now.since(known_since) >= truth.timers.shortest(PROBATION_MIN)
+            }
+            // The leader cannot know that its successor has just stopped.
+            _ => truth.config.leader_priority.is_some(),
+        };
+        if !is_preferred && truth.at(from, Effect::StepDown) < now {
+            return Err(format!("member {from} hands leadership over to {to}"));
+        }
+        truth.note(from, Cause::Handover, now);
+        Ok(())
+    }
+
+    fn check_step_down(&mut self, truth: &mut Truth, now: Time, id: MemberId) -> Checked {
+        self.compare_logs(truth, now, id);
+        let voters = truth.leading().map_or(&[][..], |(_, leader)| &leader.voters);
+        let heard =
+            voters.iter().filter(|peer| **peer == id || !self.misses(truth, now, id, **peer));
+        let lacks_quorum = heard.count() <= voters.len() / 2;
+        if lacks_quorum || self.voter(id).is_asked_to_go || truth.at(id, Effect::StepDown) >= now {
+            return Ok(());
+        }
+        Err(format!("member {id} steps down as the leader"))
+    }
+}
+
+/// The member that is to be removed, if the input asks for that.
+fn asked_to_go(input: &StateInput) -> Option<MemberId> {
+    let removed = |change: &ConfChange| {
+        (change.r#type() == ConfChangeType::ConfChangeRemoveNode)
+            .then_some(MemberId(change.node_id))
+    };
+    match input {
+        StateInput::Request { request: Request::MemberRemove(removal), .. } => {
+            Some(MemberId(removal.id))
+        }
+        StateInput::ChangeRequest { change_request, .. } => {
+            removed(&ConfChange::decode(change_request.change.clone()).ok()?)
+        }
+        StateInput::Autopilot(step) => removed(step.change()?),
+        _ => None,
+    }
+}
+
+/// Checks that voters which work and reach each other have a leader, if they are a majority.
+pub(super) fn check_elected(truth: &Truth, elapsed: Elapsed) -> Checked {
+    let begun = elapsed.now - truth.timers.longest(ELECTION_MAX);
+    if truth.leader.is_some() || truth.leadership.1 >= begun {
+        return Ok(());
+    }
+    let newest = truth.members.values().max_by_key(|member| member.applied);
+    let voters = newest.map_or(&[][..], |member| &member.voters);
+    let works = |id: &&MemberId| {
+        truth.members.get(id).is_some_and(|member| member.voters == voters)
+            && truth.at(**id, Effect::Absence) < begun
+    };
+    let working: Vec<_> = voters.iter().filter(works).collect();
+    let reaches_all = |one: &&MemberId| {
+        working.iter().all(|other| truth.between(**one, **other, Effect::Absence) < begun)
+    };
+    if working.len() <= voters.len() / 2 || !working.iter().all(reaches_all) {
+        return Ok(());
+    }
+    Err(format!("the cluster has had no leader for {} ms", elapsed.ms_since(truth.leadership.1)))
+}

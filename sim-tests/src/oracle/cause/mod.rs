@@ -1,0 +1,120 @@
+//! Every bad outcome needs a cause in the world, also while other faults go on.
+//!
+//! ```text
+//!   world --Troubled--> truth: causes by member and link --table--> excused until when?
+//!   members --refusals, waits, elections, handovers, alarms, lag-------------^
+//! ```
+//!
+//! Invariants:
+//! - only [`table`] says what a cause excuses, and for how long;
+//! - a member's own conduct is a cause only if it has needed a cause itself.
+
+mod alarms;
+mod calls;
+mod events;
+mod excuses;
+mod leaders;
+mod table;
+#[cfg(test)]
+mod tests;
+mod truth;
+mod waits;
+
+use quorate_core::member::Config;
+use quorate_core::time::Time;
+use quorate_io_sim::world::observe::{Observation, Observer, Verdict, Violation};
+use quorate_io_sim::world::shell_observation::ShellObservation;
+
+use super::liveness::Pace;
+use truth::Truth;
+use waits::Elapsed;
+
+/// An error describes an outcome without a cause.
+type Checked = Result<(), String>;
+
+/// The oracle `cause`.
+#[derive(Debug, Default)]
+pub(super) struct Causes {
+    pace: Pace,
+    config: Config,
+    /// `None` in a simulator that does not report its troubles.
+    checks: Option<Box<Checks>>,
+}
+
+#[derive(Debug, Default)]
+struct Checks {
+    truth: Truth,
+    calls: calls::Calls,
+    leaders: leaders::Leaders,
+    alarms: alarms::Alarms,
+    events: events::Events,
+    waits: waits::Waits,
+}
+
+impl Causes {
+    pub(super) fn new(pace: Pace) -> Self {
+        Self { pace, ..Self::default() }
+    }
+}
+
+impl Checks {
+    fn check(&mut self, now: Time, seen: &Observation) -> Checked {
+        self.calls.observe(&self.truth, now, seen)?;
+        self.leaders.observe(&mut self.truth, now, seen)?;
+        self.alarms.observe(&self.truth, now, seen)
+    }
+
+    fn check_shell(&mut self, now: Time, seen: &ShellObservation<'_>) -> Checked {
+        let truth = &mut self.truth;
+        self.calls.follow_shell(truth, now, seen);
+        self.leaders.follow_shell(truth, now, seen);
+        match *seen {
+            ShellObservation::Elapsed { idle_since, .. } => {
+                let elapsed = Elapsed { now, idle_since };
+                self.events.note_elapsed(truth, elapsed);
+                self.waits.check(truth, elapsed)?;
+                self.calls.check(truth, elapsed)?;
+                leaders::check_elected(truth, elapsed)
+            }
+            ShellObservation::Noted { member, note } => {
+                alarms::check_note(truth, now, member, note)
+            }
+            _ => self.events.observe_shell(now, seen),
+        }
+    }
+
+    fn verdict(&self, now: Time, checked: Checked) -> Result<(), Violation> {
+        let Err(outcome) = checked else { return Ok(()) };
+        let matters = |id| {
+            self.truth.leadership.0.leader == Some(id) || outcome.contains(&format!("member {id} "))
+        };
+        let causes = self.truth.excuses.describe(now, matters);
+        let what = format!("{outcome}, and nothing explains that{causes}");
+        Err(Violation { verdict: Verdict::Liveness, oracle: "cause", what })
+    }
+}
+
+impl Observer for Causes {
+    fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
+        let Some(checks) = &mut self.checks else { return Ok(()) };
+        let checked = checks.check(at, seen);
+        checks.truth.follow(at, seen);
+        checks.verdict(at, checked)
+    }
+
+    fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        match *seen {
+            ShellObservation::Configured(config) => self.config = config.clone(),
+            ShellObservation::Timed(timing) => {
+                let truth = Truth::new(self.config.clone(), timing, self.pace);
+                let leaders = leaders::Leaders::new(&truth);
+                self.checks = Some(Box::new(Checks { truth, leaders, ..Checks::default() }));
+            }
+            _ => {}
+        }
+        let Some(checks) = &mut self.checks else { return Ok(()) };
+        let checked = checks.check_shell(at, seen);
+        checks.truth.follow_shell(at, seen);
+        checks.verdict(at, checked)
+    }
+}
