@@ -30,7 +30,7 @@ impl State {
             && keeps_quorum(&step.members, &change, |id| self.followers.active.contains(&id))
         {
             let id = self.pending.next_id();
-            self.propose_checked(id, &change);
+            self.propose_checked(id, None, &change);
         }
     }
 

@@ -41,6 +41,8 @@ pub(super) struct Changes {
     waiting: VecDeque<QueuedChange>,
     /// The change that is in the log and not applied yet.
     proposed: Option<RequestId>,
+    /// The member that has forwarded that change.
+    proposed_by: Option<MemberId>,
 }
 
 /// A requested change.
@@ -85,7 +87,7 @@ impl Changes {
 
     /// Ends the change under way: it is applied, or will never be.
     pub(super) fn on_settled(&mut self) {
-        self.proposed = None;
+        (self.proposed, self.proposed_by) = (None, None);
     }
 
     /// Forgets all changes when leadership or term changes; the requesters find out themselves.
@@ -168,7 +170,11 @@ impl State {
 
     fn queue_change(&mut self, change_request: QueuedChange) {
         if let Err(change_request) = self.membership_changes.insert(change_request) {
-            self.refuse_change(&change_request, Refusal::RequestTooManyRequests);
+            self.refuse_change(
+                change_request.id,
+                change_request.from,
+                Refusal::RequestTooManyRequests,
+            );
         }
     }
 
@@ -181,15 +187,15 @@ impl State {
         }
     }
 
-    fn refuse_change(&mut self, change_request: &QueuedChange, refusal: Refusal) {
-        let Some(to) = change_request.from else {
-            if let Some(waiter) = self.pending.remove(change_request.id) {
+    fn refuse_change(&mut self, id: RequestId, from: Option<MemberId>, refusal: Refusal) {
+        let Some(to) = from else {
+            if let Some(waiter) = self.pending.remove(id) {
                 self.give_up(waiter, refusal);
             }
             return;
         };
         let refused = ChangeRefusal {
-            id: change_request.id.get(),
+            id: id.get(),
             refused: refusal.name().into(),
             term: self.role.term.get(),
         };
@@ -204,14 +210,15 @@ impl State {
             && self.replicated.leases.is_primary()
             && !self.followers.active.is_empty()
             && self.membership_changes.proposed.is_none()
-            && let Some(change_request) = self.membership_changes.waiting.pop_front()
+            && let Some(QueuedChange { id, from, data }) =
+                self.membership_changes.waiting.pop_front()
         {
-            let change = ConfChange::decode(change_request.data.clone()).ok();
-            let change = change.filter(|change| change.id == change_request.id.get());
+            let change = ConfChange::decode(data).ok();
+            let change = change.filter(|change| change.id == id.get());
             let change = change.as_ref().and_then(Change::load).ok_or(Refusal::MemberNotFound);
             match change.and_then(|change| self.check_change(&change).map(|()| change)) {
-                Ok(change) => self.propose_checked(change_request.id, &change),
-                Err(refusal) => self.refuse_change(&change_request, refusal),
+                Ok(change) => self.propose_checked(id, from, &change),
+                Err(refusal) => self.refuse_change(id, from, refusal),
             }
         }
     }
@@ -230,7 +237,12 @@ impl State {
 
     /// A leader that is to be removed first hands leadership over; its successor is asked again. If
     /// it left as leader, possibly no member would know of its removal.
-    pub(super) fn propose_checked(&mut self, id: RequestId, change: &Change) {
+    pub(super) fn propose_checked(
+        &mut self,
+        id: RequestId,
+        from: Option<MemberId>,
+        change: &Change,
+    ) {
         let is_own_end = *change == Change::Remove(self.config.member);
         let has_heirs = self.config.is_reconfig_strict || self.followers.in_sync.len() > 1;
         if is_own_end && has_heirs {
@@ -239,6 +251,7 @@ impl State {
             return;
         }
         self.membership_changes.proposed = Some(id);
+        self.membership_changes.proposed_by = from;
         self.tell_replica(ToReplica::Propose {
             id,
             data: change.encode_checked(id).encode_to_vec().into(),
@@ -297,6 +310,9 @@ impl State {
     /// Ends the change under way if the replica did not take it, so that the next can start.
     pub(super) fn on_change_dropped(&mut self, id: RequestId) {
         if self.membership_changes.proposed == Some(id) {
+            if let from @ Some(_) = self.membership_changes.proposed_by {
+                self.refuse_change(id, from, Refusal::RequestTooManyRequests);
+            }
             self.membership_changes.on_settled();
         }
     }

@@ -31,11 +31,12 @@ impl State {
         }
         self.follow_etcd_founders();
         self.announce();
-        self.propose_change();
         self.send_batch();
         if self.is_halted {
             return;
         }
+        // Raft refuses a change until it has heard that the entries before it are applied.
+        self.propose_change();
         self.run_or_fence(|this| this.hub.step(this.now, this.replicated.kv.now()));
         if self.integrity.is_fenced() {
             return self.collect_fenced_outputs();
