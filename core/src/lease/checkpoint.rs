@@ -199,6 +199,11 @@ impl Lessor {
         ids.into_iter().map(|id| self.clear(id)).collect()
     }
 
+    /// Whether a checkpoint that this member has proposed may still shorten the lease.
+    pub(crate) fn has_checkpoint_in_flight(&self, id: LeaseId) -> bool {
+        self.expiry.as_ref().is_some_and(|expiry| expiry.checkpoints.is_in_flight(id))
+    }
+
     /// Returns the request to propose that clears a lease's checkpoint.
     pub fn clear(&mut self, id: LeaseId) -> LeaseCheckpoint {
         if let Some(expiry) = &mut self.expiry {

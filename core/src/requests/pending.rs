@@ -34,6 +34,8 @@ pub(crate) enum Waiter {
     Physical(Token),
     /// The core itself, to revoke an expired lease.
     Expiry(LeaseId),
+    /// The renewals of a lease, whose checkpoint must be cleared first.
+    Renewal(LeaseId),
     /// The core itself, to checkpoint the remaining TTL of leases.
     Checkpoint,
     /// The core itself, for a version or an alarm that a leader derives from reports.
@@ -46,7 +48,11 @@ impl Waiter {
     const fn token(self) -> Option<Token> {
         match self {
             Self::Client(token) | Self::Physical(token) => Some(token),
-            Self::Expiry(_) | Self::Checkpoint | Self::Decision | Self::Upkeep => None,
+            Self::Expiry(_)
+            | Self::Renewal(_)
+            | Self::Checkpoint
+            | Self::Decision
+            | Self::Upkeep => None,
         }
     }
 
@@ -54,7 +60,7 @@ impl Waiter {
     /// a deposed leader, whose leases and reports are outdated.
     fn is_leaders_own(self) -> bool {
         match self {
-            Self::Expiry(_) | Self::Checkpoint | Self::Decision => true,
+            Self::Expiry(_) | Self::Renewal(_) | Self::Checkpoint | Self::Decision => true,
             Self::Client(_) | Self::Physical(_) | Self::Upkeep => false,
         }
     }
@@ -290,8 +296,10 @@ impl Pending {
         assert_eq!(bytes, *kept_bytes, "the bytes of kept proposals differ from their count");
         for Proposal { deadline, waiter, sent_in, data, .. } in waiting.values() {
             timer.check_deadline("the timeout of a proposal", *deadline, self.timeout);
-            let is_leaders =
-                matches!(waiter, Waiter::Expiry(_) | Waiter::Checkpoint | Waiter::Decision);
+            let is_leaders = matches!(
+                waiter,
+                Waiter::Expiry(_) | Waiter::Renewal(_) | Waiter::Checkpoint | Waiter::Decision
+            );
             assert!(!is_leaders || data.is_none(), "{waiter:?} is kept for another leader");
             let may_enter_log = sent_in.map_or(data.is_some(), |term| term >= lost_before);
             assert!(may_enter_log, "{waiter:?} waits for a lost proposal of term {sent_in:?}");

@@ -126,8 +126,12 @@ impl State {
         // Answer first: a client may learn of its own change before watchers do.
         match (outcome.id, outcome.result) {
             (Some(id), Some(result)) => self.answer(id, result),
-            // Announcements between members have no answer, but are no longer under way.
-            (Some(id), None) => drop(self.pending.remove(id)),
+            // Announcements and checkpoints have no answer, but are no longer under way.
+            (Some(id), None) => {
+                if let Some(Waiter::Renewal(lease)) = self.pending.remove(id) {
+                    self.on_cleared(lease);
+                }
+            }
             (None, _) => {}
         }
         self.check_watches();
@@ -153,7 +157,11 @@ impl State {
                 self.physical.push((self.replicated.kv.compacted(), token));
             }
             Waiter::Physical(token) => self.respond(token, result),
-            Waiter::Expiry(_) | Waiter::Checkpoint | Waiter::Decision | Waiter::Upkeep => {}
+            Waiter::Expiry(_)
+            | Waiter::Renewal(_)
+            | Waiter::Checkpoint
+            | Waiter::Decision
+            | Waiter::Upkeep => {}
         }
     }
 }

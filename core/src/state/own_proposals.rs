@@ -14,6 +14,11 @@ use crate::requests::pending::Waiter;
 use crate::tight_limits::TightLimit;
 use crate::upkeep::announce::{attributes, attributes_due};
 
+pub(super) fn checkpoint_request(checkpoints: &[pb::LeaseCheckpoint]) -> InternalRaftRequest {
+    let request = pb::LeaseCheckpointRequest { checkpoints: checkpoints.to_vec() };
+    InternalRaftRequest { lease_checkpoint: Some(request.into()), ..InternalRaftRequest::default() }
+}
+
 impl State {
     /// Proposes the core's own work: compactions, revokes of expired leases, checkpoints.
     pub(super) fn on_upkeep(&mut self) {
@@ -59,14 +64,9 @@ impl State {
     }
 
     /// Proposes lease checkpoints. Lost ones are made again when they are next due.
-    pub(super) fn propose_checkpoints(&mut self, checkpoints: &[pb::LeaseCheckpoint]) {
-        let request = pb::LeaseCheckpointRequest { checkpoints: checkpoints.to_vec() };
-        let envelope = InternalRaftRequest {
-            lease_checkpoint: Some(request.into()),
-            ..InternalRaftRequest::default()
-        };
+    fn propose_checkpoints(&mut self, checkpoints: &[pb::LeaseCheckpoint]) {
         // A small --max-request-bytes would refuse the same checkpoints each time.
-        let outcome = self.propose(envelope, Waiter::Checkpoint);
+        let outcome = self.propose(checkpoint_request(checkpoints), Waiter::Checkpoint);
         if outcome == Err(Refusal::RequestTooLarge) && checkpoints.len() > 1 {
             let halves = checkpoints.chunks(checkpoints.len().div_ceil(2));
             halves.for_each(|half| self.propose_checkpoints(half));

@@ -211,8 +211,9 @@ impl State {
         if !is_refused && self.pending.take_back(id) {
             return self.send_unsent();
         }
+        let refusal = if is_refused { Refusal::RequestTooManyRequests } else { Refusal::NoLeader };
         if let Some(waiter) = self.pending.remove(id) {
-            self.give_up(waiter, Refusal::RequestTooManyRequests);
+            self.give_up(waiter, refusal);
         }
     }
 
@@ -233,10 +234,15 @@ impl State {
     }
 
     pub(super) fn give_up(&mut self, waiter: Waiter, refusal: Refusal) {
+        // The view has the number of pending proposals.
+        self.applied_batch.has_new_view |= self.published_facts.pending > self.pending.len();
         match waiter {
             Waiter::Client(token) | Waiter::Physical(token) => self.respond(token, Err(refusal)),
             Waiter::Expiry(lease) => self.replicated.leases.on_revoke_failed(lease, self.now),
-            Waiter::Checkpoint | Waiter::Decision | Waiter::Upkeep => {}
+            Waiter::Renewal(lease) if refusal == Refusal::RequestTooManyRequests => {
+                self.refuse_renewals(lease, refusal);
+            }
+            Waiter::Renewal(_) | Waiter::Checkpoint | Waiter::Decision | Waiter::Upkeep => {}
         }
     }
 }

@@ -8,6 +8,7 @@ use quorate_proto::peer::{
     Answer, Ask, PeerMessage, answer::Outcome, ask::Question, peer_message::Message,
 };
 
+use super::own_proposals::checkpoint_request;
 use super::{Reader, State};
 use crate::error::Refusal;
 use crate::ids::{BarrierId, LeaseId, LogIndex, MemberId, Token};
@@ -16,7 +17,15 @@ use crate::lease::Renewal;
 use crate::limits::PENDING_REQUESTS_MAX;
 use crate::member::StateOutput;
 use crate::output::Response;
+use crate::requests::pending::Waiter;
 use crate::time::Time;
+
+impl Reader {
+    fn renews(&self, lease: LeaseId) -> bool {
+        let renewal = Question::KeepAlive(pb::LeaseKeepAliveRequest { id: lease.get() });
+        matches!(self, Self::Local(_, it) | Self::Remote(_, _, it) if *it == renewal)
+    }
+}
 
 impl State {
     /// Notes that a barrier was reached: the leader still led when it was asked for.
@@ -112,6 +121,26 @@ impl State {
                 Some(outcome) => self.reply(reader, outcome),
                 None => self.parked.push((deadline, reader)),
             }
+        }
+    }
+
+    /// Refuses the renewals whose entry will not come, so that their clients try again while the
+    /// lease lasts.
+    pub(super) fn refuse_renewals(&mut self, lease: LeaseId, refusal: Refusal) {
+        let refused = self.parked.extract_if(.., |(_, reader)| reader.renews(lease));
+        for (_, reader) in Vec::from_iter(refused) {
+            self.refuse_reader(reader, refusal);
+        }
+    }
+
+    /// Proposes another clear if renewals still wait. The lease table cannot tell the clear that is
+    /// applied from an earlier one that was dropped.
+    pub(super) fn on_cleared(&mut self, lease: LeaseId) {
+        if self.replicated.leases.has_checkpoint_in_flight(lease)
+            && self.parked.iter().any(|(_, reader)| reader.renews(lease))
+            && let Err(refusal) = self.clear_checkpoint(lease)
+        {
+            self.refuse_renewals(lease, refusal);
         }
     }
 
@@ -252,15 +281,21 @@ impl State {
 
     /// Answers a query from the lease table, or proposes the entry that the answer depends on.
     fn consider(&mut self, question: &Question) -> Option<Outcome> {
-        if let Question::KeepAlive(renewal) = question
-            && let Ok(Renewal::ClearFirst) =
-                self.replicated.leases.renew(LeaseId(renewal.id), self.now)
-        {
-            let clear = self.replicated.leases.clear(LeaseId(renewal.id));
-            self.propose_checkpoints(&[clear]);
-            return None;
+        let Question::KeepAlive(renewal) = question else { return self.look_up(question) };
+        match self.clear_checkpoint(LeaseId(renewal.id)) {
+            Ok(true) => None,
+            Ok(false) => self.look_up(question),
+            Err(refusal) => Some(Outcome::Refused(refusal.name().into())),
         }
-        self.look_up(question)
+    }
+
+    /// Proposes to clear a lease's checkpoint, if a renewal needs that. Returns whether it does.
+    fn clear_checkpoint(&mut self, lease: LeaseId) -> Result<bool, Refusal> {
+        if self.replicated.leases.renew(lease, self.now) != Ok(Renewal::ClearFirst) {
+            return Ok(false);
+        }
+        let clear = self.replicated.leases.clear(lease);
+        self.propose(checkpoint_request(&[clear]), Waiter::Renewal(lease)).map(|()| true)
     }
 
     /// Answers a query from the lease table; `None` if the answer has to wait for an entry.
