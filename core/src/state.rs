@@ -185,8 +185,16 @@ struct AppliedBatch {
 }
 
 impl AppliedBatch {
-    fn of_opened_store(revision_before: Revision) -> Self {
-        Self { revision_before, has_new_view: true, has_new_facts: true, ..Self::default() }
+    fn of_opened_store(replicated: &ReplicatedState, config: &Config) -> Self {
+        let applied = replicated.progress.metadata.index.get();
+        Self {
+            revision_before: replicated.kv.revision(),
+            has_new_view: true,
+            has_new_facts: true,
+            // If each start counted from 0, a member that restarts often would never cut its log.
+            entries_since_sync: applied % config.snapshot_count.max(1),
+            ..Self::default()
+        }
     }
 }
 
@@ -238,7 +246,7 @@ impl State {
             integrity,
             compactor: AutoCompactor::new(config, replicated.kv.revision(), now),
             snapshot,
-            applied_batch: AppliedBatch::of_opened_store(replicated.kv.revision()),
+            applied_batch: AppliedBatch::of_opened_store(&replicated, config),
             batches: 0,
             batches_in_flight: VecDeque::new(),
             stored_revision: replicated.kv.revision(),
@@ -382,6 +390,10 @@ impl State {
             }
             self.announcer.on_leader();
             self.leader_queries.ask_again();
+        } else if role.term != before.term {
+            // A leader that is elected again has forgotten what it was asked.
+            self.read_queue.ask_again();
+            self.leader_queries.ask_again();
         }
         if role != before {
             let timeout = role.is_leader.then_some(self.config.election_timeout);
@@ -404,7 +416,7 @@ impl State {
         self.batches_in_flight.clear();
         self.stored_revision = self.replicated.kv.revision();
         self.snapshot = snapshot;
-        self.applied_batch = AppliedBatch::of_opened_store(self.stored_revision);
+        self.applied_batch = AppliedBatch::of_opened_store(&self.replicated, &self.config);
         self.compact_at = self.replicated.kv.is_compacting().then_some(self.now);
         if self.compact_at.is_none() {
             self.release_physical(self.replicated.kv.compacted());

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use quorate_core::ids::LogIndex;
 use quorate_core::output::Persist;
-use quorate_core::storage::{Entry, HardState, LogContents, SnapshotMetadata};
+use quorate_core::storage::{Entry, EntryKind, HardState, LogContents, SnapshotMetadata};
 
 use super::kept;
 use crate::world::rng::Rng;
@@ -160,6 +160,12 @@ impl Log {
     pub(crate) fn size_after(&self, index: LogIndex) -> (u64, u64) {
         let later = self.durable.entries.iter().filter(|entry| entry.index > index);
         later.fold((0, 0), |(count, bytes), entry| (count + 1, bytes + entry.data.len() as u64))
+    }
+
+    /// The last durable membership change up to that entry.
+    pub(crate) fn last_change(&self, upto: LogIndex) -> LogIndex {
+        let changes = self.durable.entries.iter().filter(|entry| entry.kind != EntryKind::Normal);
+        changes.map(|entry| entry.index).rfind(|index| *index <= upto).unwrap_or_default()
     }
 
     /// Like [`load`](Self::load), from a copy.

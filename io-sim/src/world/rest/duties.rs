@@ -4,6 +4,7 @@
 
 use prost::Message as _;
 use quorate_core::config::AutoCompaction;
+use quorate_core::ids::LogIndex;
 use quorate_core::input::Memory;
 use quorate_core::member::Facts;
 use quorate_core::schema::meta::{FINISHED_COMPACT, SCHEDULED_COMPACT, load_revision};
@@ -148,8 +149,12 @@ fn check_log<F: Factory>(member: &Node<F>) -> Result<(), String> {
         return Err("has entries in its log that it never applies".into());
     }
     let Some(from) = member.cuts_log_from else { return Ok(()) };
-    let (entries, bytes) = member.disk.log.synced().size_after(from);
-    let config = &member.config;
+    let (config, log) = (&member.config, member.disk.log.synced());
+    // A restart must not put off a cut that the number of entries makes due.
+    let last_due = LogIndex(from.0 - from.0 % config.snapshot_count.max(1));
+    // A cut needs the members at its entry, and a store has only those since the last change.
+    let (entries, _) = log.size_after(last_due.max(log.last_change(from)));
+    let (_, bytes) = log.size_after(from);
     let entries_max = config.snapshot_catchup_entries.saturating_add(config.snapshot_count);
     if entries > entries_max {
         return Err(format!("has {entries} entries in its log, and may keep {entries_max}"));
