@@ -11,9 +11,10 @@ use crate::member::{Note, ReplicaOutput};
 use crate::raft::fitness::{Contact, Fitness, Signs};
 
 impl Replica {
-    /// Notes how far the leader has committed, if this message is the leader's.
+    /// Notes how far the leader has committed, if this is its message for this member.
     pub(super) fn note_commit(&mut self, from: MemberId, message: &raftpb::Message) {
-        let is_leaders = (self.role.leader, self.role.term.get()) == (Some(from), message.term);
+        let is_leaders = (self.role.leader, self.role.term.get()) == (Some(from), message.term)
+            && self.is_addressed(from, message);
         let Some(fitness) = self.fitness.as_mut().filter(|_| is_leaders) else { return };
         match message.r#type() {
             _ if self.role.is_leader => {}
