@@ -22,8 +22,11 @@ const READ_MAX: usize = 64;
 
 /// The spans after which the bucket has lost objects. The heartbeats are in order.
 pub(super) fn spans_before<'a>(catalog: &'a Catalog, heartbeats: &[Heartbeat]) -> Vec<&'a Span> {
-    let is_loss =
-        |pair: &&[Span]| !pair[1].follows_gap() || has_loss(catalog, heartbeats, &between(pair));
+    let is_loss = |pair: &&[Span]| {
+        let gap = between(pair);
+        let is_expected = pair[1].follows_gap() || is_skipped(heartbeats, gap.end);
+        !is_expected || has_loss(catalog, heartbeats, &gap)
+    };
     catalog.spans.windows(2).filter(is_loss).map(|pair| &pair[0]).collect()
 }
 
@@ -52,19 +55,28 @@ fn between(pair: &[Span]) -> Range<u64> {
     pair[0].last().position.index..pair[1].first().position.index
 }
 
+/// Whether a leader has dropped the segment with this entry, after it had begun a base there.
+fn is_skipped(heartbeats: &[Heartbeat], index: u64) -> bool {
+    let mut neighbours = heartbeats.iter().flat_map(|heartbeat| heartbeat.uploaded.windows(2));
+    neighbours.any(|runs| runs[0].end < index && index <= runs[1].start)
+}
+
 fn has_loss(catalog: &Catalog, heartbeats: &[Heartbeat], gap: &Range<u64>) -> bool {
     let missing = missing(catalog, gap);
     let is_missing = |run: &Range<u64>| {
         missing.iter().any(|hole| hole.start.max(run.start) < hole.end.min(run.end))
     };
     heartbeats.iter().enumerate().any(|(number, heartbeat)| {
-        let end = heartbeats.get(number + 1).map_or(u64::MAX, |next| next.name.index);
+        let (next, term) = (heartbeats.get(number + 1), heartbeat.name.term);
+        let end = next.map_or(u64::MAX, |next| next.name.index);
+        // Otherwise later segments may be those of a leader that wrote no heartbeat.
+        let is_next_known = next.is_none_or(|it| it.name.term == term || it.term_before == term);
         let period = heartbeat.first.position.index..heartbeat.last.position.index;
         // Earlier releases name no uploads. A leader closes a gap of its own within its period.
         let is_period_whole = heartbeat.uploaded.is_empty() && period.end < gap.end;
         heartbeat.uploaded.iter().any(is_missing)
             || is_period_whole && is_missing(&period)
-            || is_missing(&last_uploads(catalog, heartbeat, end.min(gap.end)))
+            || is_next_known && is_missing(&last_uploads(catalog, heartbeat, end.min(gap.end)))
     })
 }
 
@@ -91,7 +103,9 @@ fn missing(catalog: &Catalog, gap: &Range<u64>) -> Vec<Range<u64>> {
 fn last_uploads(catalog: &Catalog, heartbeat: &Heartbeat, end: u64) -> Range<u64> {
     let (objects, from) = (&catalog.objects, heartbeat.last.position.index);
     let later = &objects[objects.partition_point(|object| object.name.index() <= from)..];
-    let close = later.iter().map(|object| object.name).take_while(|name| {
+    // The parts of a base do not wait for earlier segments.
+    let segments = later.iter().map(|object| object.name).filter(|name| name.after().is_some());
+    let close = segments.take_while(|name| {
         let passed_ms = name.last.time_ms.wrapping_sub(heartbeat.last.time_ms);
         name.index() < end && passed_ms <= HEARTBEAT_GRACE_MS
     });

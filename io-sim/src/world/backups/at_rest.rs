@@ -75,17 +75,19 @@ impl Backups {
         let span = span.ok_or("the newest state cannot be restored from the bucket")?;
         let local = leader.clock.local(now);
         let health = machine.health(local);
-        if health.faults > 0 && self.harm_found_by == 0 {
+        if health.faults > 0 && self.harm_found_by == 0 && !folder.looks_like_loss() {
             return Err(format!("the leader finds {} faults in a sound bucket", health.faults));
         }
-        folder.check_base(span, bucket_ms.saturating_sub(retention_ms))?;
         let lists_often = settings.retention <= RETENTION_MAX;
+        // Between two lists, a leader does not count the segments that it uploads beside a base.
+        let slack = if lists_often || is_new { 1 } else { 2 };
+        folder.check_base(span, slack, bucket_ms.saturating_sub(retention_ms))?;
         if lists_often || is_new {
             folder.check_merged(span, self.objects.merged_until())?;
         }
         if lists_often {
             folder.check_expired()?;
-            folder.check_remains()?;
+            folder.check_remains(health.faults > 0)?;
             folder.check_metrics(span, machine, local)?;
         }
         Ok(())
@@ -97,14 +99,26 @@ impl Folder {
         object.stored_ms.max(object.name.last.time_ms) < self.cutoff_ms
     }
 
+    /// Whether a leader has stopped after a base, and before the segments that lead to it.
+    fn looks_like_loss(&self) -> bool {
+        self.catalog.spans.iter().skip(1).filter(|span| !span.follows_gap()).any(|span| {
+            let index = span.first().position.index;
+            let names = || self.heartbeats.iter().map(|(name, _)| name);
+            let term = names().filter(|it| it.index <= index).map(|it| it.term).max();
+            let next = names().find(|it| Some(it.term) > term).map_or(u64::MAX, |it| it.index);
+            let mut later = self.catalog.spans.iter().map(|span| span.first().position.index);
+            next < u64::MAX && !later.any(|first| index < first && first < next)
+        })
+    }
+
     /// A base is replaced if the changes since are larger, or if it was stored before `aged_ms`.
-    fn check_base(&self, span: &Span, aged_ms: u64) -> Result<(), String> {
+    fn check_base(&self, span: &Span, slack: u64, aged_ms: u64) -> Result<(), String> {
         let Some(base) = span.bases.last() else { return Ok(()) };
         let index = base.point.position.index;
         let later = span.segments.iter().filter(|segment| segment.name.index() > index);
         let changed: u64 = later.map(|segment| segment.bytes).sum();
         let bytes: u64 = base.parts.iter().map(|part| part.bytes).sum();
-        if changed > bytes.max(8 * self.settings.segment_bytes) {
+        if changed > slack * bytes.max(8 * self.settings.segment_bytes) {
             return Err(format!(
                 "the backup has {changed} bytes of changes after a base of {bytes}"
             ));
@@ -162,18 +176,16 @@ impl Folder {
         Ok(())
     }
 
-    /// Nothing is left of an unfinished base, or of the segments that were merged.
-    fn check_remains(&self) -> Result<(), String> {
-        let is_sound = |object: &&Object| {
-            self.catalog.faults.iter().all(|fault| fault.object() != Some(&object.name))
-        };
+    /// Nothing is left of an unfinished base, or of the segments that were merged. A damaged
+    /// segment replaces no other.
+    fn check_remains(&self, has_damage: bool) -> Result<(), String> {
         let is_unfinished = |object: &Object| {
             matches!(object.name.kind, Kind::Part { is_last: false, .. }) && self.is_old(object)
         };
         for same_end in self.catalog.objects.chunk_by(|a, b| a.name.last == b.name.last) {
             let count = same_end.partition_point(|object| object.name.after().is_some());
             let (segments, parts) = same_end.split_at(count);
-            if let Some(shorter) = segments.iter().filter(is_sound).nth(1) {
+            if let Some(shorter) = segments.get(1).filter(|_| !has_damage) {
                 return Err(format!("the bucket keeps {}, which was merged", shorter.name));
             }
             if !parts.is_empty() && parts.iter().all(is_unfinished) {
