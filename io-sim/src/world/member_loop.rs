@@ -167,7 +167,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             let acknowledged = LogIndex(if accepts { message.index } else { 0 });
             let (member, from) = (self.nodes[node].id(), *from);
             self.tell_shell(&ShellObservation::Heard { member, from, clock, acknowledged });
-            self.tell_shell(&ShellObservation::Took(Sent::of(from, member, message)));
+            if message.to == member.get() {
+                self.tell_shell(&ShellObservation::Took(Sent::of(from, member, message)));
+            }
         }
         let Some(machines) = &mut self.nodes[node].machines else { return };
         self.factory.handle_replica(&mut machines.replica, clock, input);

@@ -106,8 +106,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             StateOutput::Send { to, mut message } => {
                 let proposed = self.nodes[node].proposals.observe_sent(member, &message);
                 proposed.inspect(|seen| self.tell(seen));
-                let member = &self.nodes[node];
-                date_report(&self.setup, &member.config, member.boot, &mut message);
+                date_report(&mut message, || self.reports_older(node));
                 self.send(node, to, message, None);
             }
             StateOutput::Note(note) => {

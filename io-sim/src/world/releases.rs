@@ -34,16 +34,16 @@ pub(super) fn rules_known(
 /// The version before the newest one.
 const OLDER: &str = "3.6.0";
 
-/// Changes the version in a member's report, if it runs an older release since its start number
-/// `boot`.
-pub(super) fn date_report(setup: &[Setup], config: &Config, boot: u64, message: &mut PeerMessage) {
+/// Changes the version in a member's report, if it `is_older`.
+pub(super) fn date_report(message: &mut PeerMessage, is_older: impl Fn() -> bool) {
     let Some(Message::Report(report)) = &mut message.message else { return };
-    if reports_older(setup, config, boot) {
+    if is_older() {
         report.version = OLDER.into();
     }
 }
 
-fn reports_older(setup: &[Setup], config: &Config, boot: u64) -> bool {
+/// Whether a member runs an older release since its start number `boot`.
+pub(super) fn reports_older(setup: &[Setup], config: &Config, boot: u64) -> bool {
     let start = (config.member.get() << 32) + boot + 1;
     let hits = |chance| Rng::new(config.seed, Purpose::Release, start).hits(chance);
     setup.iter().any(|it| matches!(it, Setup::OlderReports { chance } if hits(*chance as u32)))

@@ -42,6 +42,8 @@ pub(super) struct Rest<F: Factory, O> {
     /// Whether a client has asked to raise an alarm.
     pub(super) has_asked_for_alarm: bool,
     is_copy: bool,
+    /// In a copy: whether the original's leader hears of an older release.
+    hears_of_older: Option<bool>,
     last_call: u64,
     /// When a client last called, or the copy started.
     quiet_since: u64,
@@ -65,6 +67,7 @@ impl<F: Factory, O> Default for Rest<F, O> {
             is_over: false,
             has_asked_for_alarm: false,
             is_copy: false,
+            hears_of_older: None,
             last_call: 0,
             quiet_since: 0,
             check_at: 0,

@@ -229,7 +229,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         let state = state.map_err(|fault| failed_start(fault.what))?;
         let stored = factory.snapshot_metadata(&state);
         let log = member.disk.log.copy(&stored).map_err(failed_start)?;
-        let (metadata, hard_state) = (stored.clone(), log.hard_state);
+        let (metadata, mut hard_state) = (stored.clone(), log.hard_state);
+        // The store may have kept a snapshot whose term the log has lost.
+        hard_state.term = hard_state.term.max(stored.term);
         let log_end = LogContents { metadata, hard_state, entries: Vec::new() };
         // The replicas share the number of their start, because their messages must be equal.
         let replica = factory.open_replica(&member.config, stored.clone(), log, now);

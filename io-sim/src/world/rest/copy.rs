@@ -11,6 +11,7 @@ use crate::world::factory::Factory;
 use crate::world::observe::Observer;
 use crate::world::plan::{Schedule, Setup};
 use crate::world::queue::Class;
+use crate::world::releases::reports_older;
 use crate::world::trace::Wanted;
 
 impl<F: Factory, O: Observer> World<F, O> {
@@ -20,6 +21,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let mut copy = Self::assemble(schedule, factory, None, Wanted::default());
         (copy.rest.is_copy, copy.rest.written) = (true, Some(BTreeSet::new()));
         copy.rest.has_asked_for_alarm = self.rest.has_asked_for_alarm;
+        let mut followers = self.inside().filter(|node| Some(*node) != self.leader());
+        copy.rest.hears_of_older = Some(followers.any(|node| self.reports_older(node)));
         (copy.phase, copy.lost) = (Phase::Idling(now), self.lost);
         (copy.cluster, copy.has_begun) = (self.cluster, self.has_begun);
         (copy.member_list, copy.past) = (self.member_list.clone(), self.past.clone());
@@ -38,6 +41,13 @@ impl<F: Factory, O: Observer> World<F, O> {
             copy.queue.push(now, Class::Client, Event::Upkeep);
         }
         copy
+    }
+
+    /// Only reports show an older version, and a leader sends none. A copy may have another leader,
+    /// so all its members report what the original's leader hears.
+    pub(in crate::world) fn reports_older(&self, node: usize) -> bool {
+        let own = || reports_older(&self.setup, &self.nodes[node].config, self.nodes[node].boot);
+        self.rest.hears_of_older.unwrap_or_else(own)
     }
 
     /// Each member keeps the release that it runs now. Recordings would only double the work.
