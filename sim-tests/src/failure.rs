@@ -61,7 +61,10 @@ impl Failure {
     /// Whether both failures have the same kind and oracle. A shrinker must preserve these.
     #[must_use]
     pub fn resembles(&self, other: &Self) -> bool {
+        // These oracles know no feature, so two of their objections seldom have one cause.
+        let is_general = matches!(self.oracle, "cause" | "at-rest");
         (self.found, self.oracle) == (other.found, other.oracle)
+            && (!is_general || self.signature() == other.signature())
     }
 
     /// The description without verdict, oracle and time.

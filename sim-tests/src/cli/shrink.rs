@@ -157,7 +157,7 @@ fn free_path(folder: &Path, name: &str, text: &str) -> PathBuf {
 /// A test that fails until the bug is fixed.
 fn test_of(schedule: &Schedule, failure: &Failure) -> String {
     let text = schedule.write();
-    let name = failure.name();
+    let name = failure.name().replace('-', "_");
     format!("#[test]\nfn {name}() {{\n    quorate_sim_tests::failure::replay(r\"{text}\");\n}}")
 }
 
