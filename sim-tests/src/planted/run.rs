@@ -112,8 +112,8 @@ impl Search<'_> {
         found.seeds_covered = until;
         let Some((seed, signature)) = parse_failure(&said) else { return Ok(()) };
         (found.seed, found.signature) = (Some(seed), signature);
-        if self.hunt.shrinks {
-            let folder = self.hunt.root.join("sim-tests/regressions/planted");
+        let folder = self.hunt.root.join("sim-tests/regressions/planted");
+        if self.hunt.shrinks && !self.has_current_schedule(bug, &folder)? {
             let (seed, folder) = (seed.to_string(), folder.to_string_lossy());
             let words =
                 ["shrink", &seed, "--runs", SHRINK_RUNS, "--folder", &folder, "--name", bug.name];
@@ -121,6 +121,17 @@ impl Search<'_> {
             (found.shrunk, found.shrink_centis) = (parse_sizes(&said), shrink_centis);
         }
         Ok(())
+    }
+
+    /// Whether the bug's saved schedule still shows it. The test of regressions runs it without.
+    fn has_current_schedule(&self, bug: &Bug, folder: &Path) -> io::Result<bool> {
+        let path = folder.join(format!("{}.schedule", bug.name));
+        if !path.exists() {
+            return Ok(false);
+        }
+        let words = ["replay", "--once", "--schedule", &path.to_string_lossy()];
+        let (said, _) = run_with(self.binary, bug, &words)?;
+        Ok(said.lines().any(|line| line.starts_with("seed ") && line.contains(", at ")))
     }
 }
 
@@ -158,8 +169,8 @@ fn choose(names: &[String]) -> io::Result<Vec<&'static Bug>> {
 /// Reads the failed seed, and its verdict and oracle, from the output: `seed 7: Correctness, raft,
 /// at ...`.
 fn parse_failure(said: &str) -> Option<(u64, String)> {
-    let line = said.lines().find_map(|line| line.strip_prefix("seed "))?;
-    let (seed, what) = line.split_once(": ")?;
+    let (seed, what) =
+        said.lines().find_map(|line| line.strip_prefix("seed ")?.split_once(": "))?;
     let signature: Vec<&str> = what.splitn(3, ", ").take(2).collect();
     Some((seed.parse().ok()?, signature.join(", ")))
 }
