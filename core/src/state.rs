@@ -62,6 +62,7 @@ use quorate_proto::peer::ask::Question;
 use repair::{CorruptionReason, Integrity};
 use single_member::SingleMember;
 
+use self::outputs::AppliedBatch;
 use crate::apply::ReplicatedState;
 use crate::auth::AuthInfo;
 use crate::counters::Counters;
@@ -76,7 +77,7 @@ use crate::requests::pending::Pending;
 use crate::requests::read_queue::ReadQueue;
 use crate::schema::Progress;
 use crate::schema::history_id::HistoryId;
-use crate::storage::{SnapshotMetadata, StateRead, Write};
+use crate::storage::{SnapshotMetadata, StateRead};
 use crate::time::{Time, Wake};
 use crate::upkeep::announce::Announcer;
 use crate::upkeep::autocompact::AutoCompactor;
@@ -166,36 +167,6 @@ pub struct State {
     compact_at: Option<Time>,
     is_halted: bool,
     outputs: VecDeque<StateOutput>,
-}
-
-/// Everything applied since the last drain.
-#[derive(Debug, Default)]
-struct AppliedBatch {
-    writes: Vec<Write>,
-    /// The revision that the store has once all earlier batches are written.
-    revision_before: Revision,
-    has_applied: bool,
-    has_new_conf_state: bool,
-    has_new_view: bool,
-    has_new_facts: bool,
-    finished: Option<Revision>,
-    /// Entries and bytes applied since the store was last asked to sync.
-    entries_since_sync: u64,
-    bytes_since_sync: u64,
-}
-
-impl AppliedBatch {
-    fn of_opened_store(replicated: &ReplicatedState, config: &Config) -> Self {
-        let applied = replicated.progress.metadata.index.get();
-        Self {
-            revision_before: replicated.kv.revision(),
-            has_new_view: true,
-            has_new_facts: true,
-            // If each start counted from 0, a member that restarts often would never cut its log.
-            entries_since_sync: applied % config.snapshot_count.max(1),
-            ..Self::default()
-        }
-    }
 }
 
 impl State {

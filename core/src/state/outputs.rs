@@ -2,23 +2,55 @@
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 use quorate_proto::etcdserverpb as pb;
 
-use super::{BatchInFlight, State};
+use super::{BatchInFlight, ReplicatedState, State};
 use crate::counters::Counters;
 use crate::error::StorageFault;
 use crate::ids::Revision;
 use crate::limits::{COMPACT_KEYS_MAX, KEY_METADATA_ROWS_PER_BATCH};
-use crate::member::{Facts, Note, StateOutput, ToReplica};
+use crate::member::{Config, Facts, Note, StateOutput, ToReplica};
 use crate::membership::MinorVersion;
 use crate::output::{Batch, Response};
+use crate::storage::Write;
 use crate::tight_limits::TightLimit;
 use crate::time::Duration;
 use crate::view::View;
 
 /// Pause between two slices of a compaction, so that other requests are served.
 pub(super) const COMPACT_PAUSE: Duration = Duration::from_micros(2_500);
+
+/// Everything applied since the last drain.
+#[derive(Debug, Default)]
+pub(super) struct AppliedBatch {
+    pub(super) writes: Vec<Write>,
+    /// The revision that the store has once all earlier batches are written.
+    pub(super) revision_before: Revision,
+    pub(super) has_applied: bool,
+    pub(super) has_new_conf_state: bool,
+    pub(super) has_new_view: bool,
+    pub(super) has_new_facts: bool,
+    pub(super) finished: Option<Revision>,
+    /// Entries and bytes applied since the store was last asked to sync.
+    pub(super) entries_since_sync: u64,
+    pub(super) bytes_since_sync: u64,
+}
+
+impl AppliedBatch {
+    pub(super) fn of_opened_store(replicated: &ReplicatedState, config: &Config) -> Self {
+        let applied = replicated.progress.metadata.index.get();
+        Self {
+            revision_before: replicated.kv.revision(),
+            has_new_view: true,
+            has_new_facts: true,
+            // If each start counted from 0, a member that restarts often would never cut its log.
+            entries_since_sync: applied % config.snapshot_count.max(1),
+            ..Self::default()
+        }
+    }
+}
 
 impl State {
     /// Turns everything fed since the last drain into outputs.

@@ -137,11 +137,12 @@ fn check_recovery(truth: &Truth, elapsed: Elapsed, id: MemberId, member: &Member
 
 /// With `--join`, no cause excuses the lag of a voter for long while a sound spare waits.
 fn check_vote(truth: &Truth, elapsed: Elapsed, id: MemberId, stuck_since: Time) -> Checked {
-    let Some(((leader_id, leader), patience)) = truth.leading().zip(truth.timing.replace_after)
+    let Some(((leader_id, leader), replace_after)) =
+        truth.leading().zip(truth.timing.replace_after)
     else {
         return Ok(());
     };
-    let allowed = truth.timers.pace.longest(patience) + truth.timers.longest(REPLACEMENT_MAX);
+    let allowed = truth.timers.pace.longest(replace_after) + truth.timers.longest(REPLACEMENT_MAX);
     let is_kept = leader.voters.contains(&id) && leader.roster.contains(id);
     if !is_kept || elapsed.now <= stuck_since + allowed {
         return Ok(());
