@@ -269,11 +269,13 @@ impl Walk<'_> {
         let later = self.objects.partition_point(|it| it.name.index() <= at.index);
         let end = exact.map_or(u64::MAX, |it| it.name.index());
         for object in self.objects[later..].iter().take_while(|it| it.name.index() < end) {
-            let overlaps = object.name.after().is_some_and(|after| after.index < at.index);
+            if object.name.after().is_none_or(|after| after.index >= at.index) {
+                continue;
+            }
             // Without a successor, it is a part of the exact one, which is merged. A segment that
             // leads past the exact one is no successor: a later leader has taken it over.
             let successor = self.starting_at(object.name.last.position);
-            if !overlaps || exact.is_some() && successor.is_none_or(|it| it.name.index() > end) {
+            if exact.is_some() && successor.is_none_or(|it| it.name.index() > end) {
                 continue;
             }
             match Body::read(self.bucket, &object.name) {
