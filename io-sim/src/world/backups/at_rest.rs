@@ -83,7 +83,8 @@ impl Backups {
         let slack = if lists_often || is_new { 1 } else { 2 };
         folder.check_base(span, slack, bucket_ms.saturating_sub(retention_ms))?;
         if lists_often || is_new {
-            folder.check_merged(span, self.objects.merged_until())?;
+            let listed_until = if lists_often { u64::MAX } else { leads.since };
+            folder.check_merged(span, self.objects.merged_until(), listed_until)?;
         }
         if lists_often {
             folder.check_expired()?;
@@ -131,7 +132,12 @@ impl Folder {
 
     /// Small neighbours are merged once a base or enough segments follow them. Only a base, a new
     /// leader or a clock that was set back keeps them apart.
-    fn check_merged(&self, span: &Span, merged_until: u64) -> Result<(), String> {
+    fn check_merged(
+        &self,
+        span: &Span,
+        merged_until: u64,
+        listed_until: u64,
+    ) -> Result<(), String> {
         let full = self.settings.segment_bytes;
         let bases = || span.bases.iter().map(|base| base.point.position.index);
         let enough = (full / 4_096).max(4) as usize;
@@ -142,8 +148,9 @@ impl Folder {
                 && three[1..].iter().all(|segment| segment.bytes < full / 8)
                 && three.is_sorted_by_key(|segment| segment.name.last.time_ms)
                 && !borders.any(|index| entries.contains(&index));
+            let last = span.segments.get(at + enough).map(|segment| segment.name.index());
             let is_followed =
-                at + enough < span.segments.len() || bases().any(|index| index > *entries.end());
+                bases().chain(last).any(|index| *entries.end() < index && index < listed_until);
             if may_merge && is_followed {
                 return Err(format!("the small segment {} is never merged", three[1].name));
             }

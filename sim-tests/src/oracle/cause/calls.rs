@@ -44,7 +44,8 @@ struct Call {
     may_be_lost: bool,
     /// Whether a snapshot may have covered its entry, which then has no answer.
     may_be_skipped: bool,
-    /// The objection to a renewal. It is void if the lease had run out, and awaited its end.
+    /// The objection to a renewal. It is void if the lease had run out, and awaited its end. An
+    /// election or a grant can revive such a lease.
     objection: Option<String>,
 }
 
@@ -105,7 +106,8 @@ impl Call {
     /// The time until which the world explains that it waits.
     fn hindered_until(&self, truth: &Truth) -> Time {
         let effects: &[Effect] = match self.way {
-            Way::Read | Way::Renewal => &[Effect::Delay, Effect::Retry],
+            Way::Read => &[Effect::Delay, Effect::Retry],
+            Way::Renewal => &[Effect::Delay, Effect::Retry, Effect::LateExpiry],
             _ if self.may_be_lost || self.may_be_skipped => return Time::FAR,
             Way::Admin if truth.anywhere(Effect::Delay) >= self.called_at => return Time::FAR,
             Way::Admin => &[Effect::Delay, Effect::Retry],
@@ -180,7 +182,8 @@ impl Calls {
                 self.at(*member).for_each(|call| call.waits_since = None);
             }
             Observation::Role { member, role } if role.term > truth.term_of(*member) => {
-                self.at(*member).for_each(|call| call.may_be_lost = false);
+                self.at(*member)
+                    .for_each(|call| (call.may_be_lost, call.objection) = (false, None));
             }
             _ => {}
         }
@@ -232,6 +235,9 @@ impl Calls {
                 (call.way, call.waits_since) = (Way::Read, Some(now));
             }
             StateInput::Request { token, request, .. } => {
+                if matches!(request, Request::LeaseGrant(grant) if grant.id != 0) {
+                    self.open.values_mut().for_each(|call| call.objection = None);
+                }
                 let needed = bytes_needed(request);
                 let used = truth.members.get(&id).map_or(0, |member| member.store_bytes);
                 if needed > 0 && used + needed >= truth.quota {

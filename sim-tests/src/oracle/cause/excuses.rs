@@ -42,6 +42,7 @@ impl fmt::Display for Place {
 pub(super) struct Timers {
     pub(super) pace: Pace,
     pub(super) heartbeat_interval: Duration,
+    pub(super) request_timeout: Duration,
     /// The messages and syncs that may come before a timer begins.
     pub(super) lead_time: Duration,
 }
@@ -53,6 +54,7 @@ impl Timers {
             Span::Heartbeats(count) => count * self.heartbeat_interval,
             Span::Elections(count) => count * self.pace.election_timeout,
             Span::Millis(count) => Duration::from_millis(count),
+            Span::RequestTimeout => self.request_timeout,
         }
     }
 

@@ -55,6 +55,8 @@ pub(super) enum Effect {
     Delay,
     /// A read or a renewal waits until its member asks again.
     Retry,
+    /// The renewal of an expired lease waits until its revoke is proposed again.
+    LateExpiry,
     /// A physical compaction waits.
     Flush,
     /// A follower lags by the delay of a batch.
@@ -98,6 +100,7 @@ pub(super) enum Span {
     Heartbeats(u32),
     Elections(u32),
     Millis(u64),
+    RequestTimeout,
 }
 
 /// A cause, what it excuses, and the longest time after its end for which it does.
@@ -150,6 +153,7 @@ pub(super) const ROWS: &[Row] = {
         (Fenced, &[Delay, LateEvents, Absence, StepDown, Fence], Elections(1)),
         (SpaceAlarm, &[NoSpace], Zero),
         (CorruptAlarm, &[Corrupt, Fence], Zero),
+        (CorruptAlarm, &[LateExpiry], RequestTimeout),
     ]
 };
 

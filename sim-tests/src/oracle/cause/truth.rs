@@ -71,7 +71,12 @@ impl Truth {
     pub(super) fn new(config: Config, timing: Timing, pace: Pace) -> Self {
         use TightLimit::{AppendBytes, AppendsInFlight, ApplyBytes, ApplyGap};
         let lead_time = 2 * timing.message_max + SYNCS_MAX;
-        let timers = Timers { pace, heartbeat_interval: config.heartbeat_interval, lead_time };
+        let timers = Timers {
+            pace,
+            heartbeat_interval: config.heartbeat_interval,
+            request_timeout: config.request_timeout(),
+            lead_time,
+        };
         let (excuses, quota) = (Excuses::new(&timers), config.quota_backend_bytes);
         let mut truth = Self { config, timing, timers, excuses, quota, ..Self::default() };
         let mut log_limits = [AppendBytes, AppendsInFlight, ApplyBytes, ApplyGap].into_iter();
