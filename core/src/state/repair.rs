@@ -239,7 +239,10 @@ impl State {
                     self.correct(member, index);
                 }
             }
-            Verdict::Self_ => {
+            Verdict::Self_(right) => {
+                // Another successor may have this leader's wrong data, and would send it back.
+                let why = "this member's data is corrupt";
+                self.tell_replica(ToReplica::TransferLeader { to: Some(right), why });
                 let index = self.replicated.progress.metadata.index;
                 self.fence(CorruptionReason::Differs(index));
             }

@@ -128,8 +128,8 @@ pub(crate) enum Verdict {
     Open,
     /// These members are wrong, each after the entry given.
     Wrong(Vec<(MemberId, LogIndex)>),
-    /// The leader itself is wrong.
-    Self_,
+    /// The leader itself is wrong, and this member of the majority is right.
+    Self_(MemberId),
     /// There is no majority.
     Split,
 }
@@ -182,8 +182,8 @@ impl Comparison {
             let wrong = differing.into_iter().map(|(id, (_, newest))| (id, newest));
             return Verdict::Wrong(wrong.collect());
         }
-        if self.has_other_majority(voters, quorum) {
-            return Verdict::Self_;
+        if let Some(right) = self.find_other_majority(voters, quorum) {
+            return Verdict::Self_(right);
         }
         let is_hopeless = allies + differing.len() >= voters.len() && voters.len() == 2;
         if is_hopeless || now.since(since) >= SPLIT_TIMEOUT {
@@ -193,18 +193,15 @@ impl Comparison {
         }
     }
 
-    /// Whether a majority agrees after some entry, and the leader differs.
-    fn has_other_majority(&self, voters: &[MemberId], quorum: usize) -> bool {
-        let differs =
-            |id: &&MemberId| self.members.get(id).is_some_and(|it| it.differs_at.is_some());
-        let others: Vec<_> =
-            voters.iter().filter(differs).filter_map(|id| self.members.get(id)).collect();
-        let readings = others.iter().flat_map(|it| {
-            let (first, _) = it.differs_at.unwrap_or_default();
-            it.digests.iter().filter(move |word| word.0 >= first)
-        });
-        let share = |word: &DigestAt| others.iter().filter(|it| it.digests.contains(word)).count();
-        readings.into_iter().any(|word| share(word) >= quorum)
+    /// Returns a member of a majority that agrees after some entry, where the leader differs.
+    fn find_other_majority(&self, voters: &[MemberId], quorum: usize) -> Option<MemberId> {
+        let heard = voters.iter().filter_map(|id| Some((*id, self.members.get(id)?)));
+        let others: Vec<_> = heard.filter(|(_, it)| it.differs_at.is_some()).collect();
+        let share = |word| others.iter().filter(|(_, it)| it.digests.contains(word)).count();
+        others.iter().find_map(|(id, it)| {
+            let (first, _) = it.differs_at?;
+            it.digests.iter().any(|word| word.0 >= first && share(word) >= quorum).then_some(*id)
+        })
     }
 
     /// `may_report` is whether this member may hold reports of another one.
@@ -271,7 +268,7 @@ mod tests {
     fn leader_detects_its_own_divergence() {
         let all = [A, B, C];
         assert_eq!(check(&all, &[(B, 5, 9), (C, 6, 8)], 1), Verdict::Open);
-        assert_eq!(check(&all, &[(B, 5, 9), (C, 6, 8), (B, 6, 8)], 1), Verdict::Self_);
+        assert_eq!(check(&all, &[(B, 5, 9), (C, 6, 8), (B, 6, 8)], 1), Verdict::Self_(B));
     }
 
     #[test]
@@ -288,7 +285,7 @@ mod tests {
                 comparison.check(Time::ZERO + Duration::from_millis(500 * turn), &[A, B, C])
             });
             let verdict = verdicts.find(|it| *it != Verdict::Open);
-            assert_eq!(verdict, Some(Verdict::Self_), "{per_second}");
+            assert_eq!(verdict, Some(Verdict::Self_(B)), "{per_second}");
         }
     }
 
