@@ -276,7 +276,9 @@ impl Replica {
             }
             Ok(()) => {}
         }
-        if let Some(batches) = self.batches.as_mut().filter(|_| is_proposal) {
+        if let Some(batches) = self.batches.as_mut().filter(|_| is_proposal && self.role.is_leader)
+            && self.node.has_member(from)
+        {
             batches.note_proposed(from, self.node.accepted());
         }
         // Clients that promote a learner often wait only for its first message.

@@ -133,7 +133,7 @@ impl AppendBatches {
 
     /// Notes that a follower's proposals have entered the log up to here.
     pub(crate) fn note_proposed(&mut self, by: MemberId, until: LogIndex) {
-        self.followers.entry(by).and_modify(|follower| follower.awaited = until.get());
+        self.followers.entry(by).or_default().awaited = until.get();
     }
 
     /// Takes a leader's messages, and returns those to send now.
