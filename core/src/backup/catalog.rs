@@ -81,7 +81,10 @@ impl Span {
 
     /// Whether the gap before it is one that the cluster has recorded.
     pub fn follows_gap(&self) -> bool {
-        matches!(self.bases[0].parts[0].name.kind, Kind::Part { follows_gap: true, .. })
+        // Two bases of one entry are in no particular order.
+        let mut first =
+            self.bases.iter().take_while(|it| it.point.position == self.first().position);
+        first.any(|base| matches!(base.parts[0].name.kind, Kind::Part { follows_gap: true, .. }))
     }
 
     /// The objects that lead from one of its bases to the target.
