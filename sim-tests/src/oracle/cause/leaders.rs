@@ -217,6 +217,9 @@ impl Leaders {
             || !voters.contains(&id)
             || now <= truth.at(id, Effect::Candidacy).max(on_link)
             || id != leader && self.misses(truth, now, id, leader);
+        if !is_excused && now <= truth.excuses.until(Place::link(id, leader), Effect::NextTurn) {
+            return Ok(());
+        }
         if !is_excused {
             return Err(format!("member {id} gives up its leader, member {leader}"));
         }

@@ -69,6 +69,8 @@ pub(super) enum Effect {
     Silence,
     /// A voter wants another leader although it hears its own.
     Candidacy,
+    /// It goes on with that election. This is no new cause, or it could go on for ever.
+    NextTurn,
     /// A leader hands over or steps down although it hears a quorum.
     StepDown,
     /// A member takes no part in elections.
@@ -144,7 +146,7 @@ pub(super) const ROWS: &[Row] = {
         (HandoverRequest, &[StepDown, Delay], Elections(1)),
         (MemberChange, &[Delay, Silence, Absence, StepDown, KeptVoter], Heartbeats(2)),
         (Handover, &[Delay], Elections(1)),
-        (PromisedVote, &[Delay, Silence], Heartbeats(5)),
+        (PromisedVote, &[Delay, Silence, NextTurn], Elections(1)),
         (Election, &[Delay, Silence, NoLeader, SlowRepair], Heartbeats(2)),
         (Leaderless, &[NoLeader], Zero),
         (AwaitsSnapshot, &[Delay, Silence, Absence], Heartbeats(2)),

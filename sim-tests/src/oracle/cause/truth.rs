@@ -333,6 +333,7 @@ impl Truth {
                 follow_since(&mut self.member(id).unfit_since, now, unfit.is_some());
                 self.set(now, id, Cause::Unfit, unfit.is_some());
             }
+            Note::NoSnapshot { .. } => self.follow_need(now, id, true),
             Note::Fenced { .. } => self.set(now, id, Cause::Fenced, true),
             // An alarm may end before a view shows it.
             Note::Alarm { kind: "NOSPACE", .. } => self.note(id, Cause::SpaceAlarm, now),
