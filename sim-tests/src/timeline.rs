@@ -138,7 +138,7 @@ pub fn draw(plan: &Plan, account: &Account) -> String {
     picture.objection = failure.as_ref().map(|failure| failure.text.clone());
     picture.summary = account.summary(plan);
     picture.events = last_events(summary::all_events(Some(plan), events, end));
-    picture.faults = faults::bars(&plan.faults, picture.end);
+    picture.faults = faults::bars(plan, picture.end);
     picture.faults.retain(|bar| bar.from <= picture.end);
     let surplus = picture.arrows.len().saturating_sub(ARROWS_MAX);
     picture.arrows.drain(..surplus);

@@ -90,7 +90,8 @@ fn swarm(Schedule { plan, setup, .. }: &Schedule) -> String {
     let (seed, quorum) = (plan.seed, plan.quorum);
     let (faults, fault_profile) = (faults.join(", "), fault_profile.join(", "));
     let mut setup: Vec<_> = setup.iter().map(|setup| setup.word()).collect();
-    setup.dedup();
+    let mut named = std::collections::BTreeSet::new();
+    setup.retain(|word| named.insert(*word));
     let (nodes, seconds, setup) = (plan.shape.nodes, plan.shape.seconds, setup.join(", "));
     format!(
         "seed {seed}, quorum {quorum:#b}\n{nodes} members for {seconds} s, setup: {setup}\n\

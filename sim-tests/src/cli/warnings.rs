@@ -40,6 +40,13 @@ pub(super) fn list(Schedule { plan, setup, .. }: &Schedule) -> Vec<String> {
             warnings.push(format!("`fault-profile {key}` wraps around: {most} is the most"));
         }
     }
+    let calls_alarm = plan.client_calls.iter().any(|call| call.client_call.word() == "alarm");
+    if shape.upkeep_ms == 0 && (calls_alarm || shape.quota_bytes > 0) {
+        warnings.push("no operator answers an alarm without `shape maintenance_ms`".into());
+    }
+    if shape.election_ms.saturating_mul(1_000) / 10 < plan.fault_profile.peer_us {
+        warnings.push("`fault-profile peer_us` may be too slow for a leader to last".into());
+    }
     if shape.election_ms < 5 * shape.heartbeat_ms {
         warnings.push("a server refuses an election timeout of less than five heartbeats".into());
     }
@@ -65,6 +72,8 @@ mod tests {
             ("setup stands-first 9", "names machine 9, which does not exist"),
             ("setup bucket-loss 1", "has no effect without `setup backup`"),
             ("fault-profile drop 4294967296", "wraps around: 4294967295 is the most"),
+            ("call 1 0 alarm 1 1 1", "without `shape maintenance_ms`"),
+            ("fault-profile peer_us 400000", "for a leader to last"),
             ("shape election_ms 50", "less than five heartbeats"),
         ] {
             assert!(said(line).ends_with(end), "{line}: {}", said(line));

@@ -578,6 +578,9 @@ impl Observer for EventLog {
             let event = self.member(at, Kind::Minor, *member, what);
             event.subjects.insert(Subject::Compaction(revision.get() as u64));
         }
+        if let ShellObservation::Noted { member, note: Note::DiskLow { is_low: true } } = seen {
+            self.member(at, Kind::Fault, *member, "finds its disk nearly full".to_owned());
+        }
         Ok(())
     }
 }

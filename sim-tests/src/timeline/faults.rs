@@ -3,18 +3,19 @@
 use quorate_core::storage::Table;
 use quorate_core::tight_limits::TightLimit;
 use quorate_io_sim::world::plan::{Fault, FaultProfile, Replacement, TimedFault};
+use quorate_io_sim::world::{Plan, Shape};
 
 use super::Bar;
 use super::events::duration;
 
 /// The bar of each fault, cut off at `end`. Times are in microseconds.
-pub(super) fn bars(faults: &[TimedFault], end: u64) -> Vec<Bar> {
+pub(super) fn bars(plan: &Plan, end: u64) -> Vec<Bar> {
     let bar = |timed_fault: &TimedFault| {
         let (from, rest) = (timed_fault.at / 1_000, rest_of(&timed_fault.fault) / 1_000);
         let to = from.saturating_add(rest).min(end.max(from));
-        Bar { from, to, what: sentence(&timed_fault.fault, "m") }
+        Bar { from, to, what: sentence(&timed_fault.fault, "m", &plan.shape) }
     };
-    faults.iter().map(bar).collect()
+    plan.faults.iter().map(bar).collect()
 }
 
 /// Duration of a fault in nanoseconds.
@@ -35,12 +36,13 @@ pub(super) const fn is_observed(fault: &Fault) -> bool {
 }
 
 /// The fault as a sentence. Members are the noun and a number from 1.
-pub(super) fn sentence(fault: &Fault, noun: &str) -> String {
-    let member = |node: u64| format!("{noun}{}", node + 1);
+pub(super) fn sentence(fault: &Fault, noun: &str, shape: &Shape) -> String {
+    let machines = (shape.nodes + shape.spares).max(1);
+    let member = |node: u64| format!("{noun}{}", node % machines + 1);
     let members = |mask: u64| {
-        let set = (0..64).filter(|bit| mask >> bit & 1 == 1);
+        let set = (0..machines.min(64)).filter(|bit| mask >> bit & 1 == 1);
         let members = set.map(member).collect::<Vec<_>>().join(" and ");
-        if mask == 0 { "nobody".to_owned() } else { members }
+        if members.is_empty() { "nobody".to_owned() } else { members }
     };
     let rest = match rest_of(fault) {
         u64::MAX => "good".to_owned(),
@@ -176,7 +178,7 @@ mod tests {
         let cut = Fault::Cut { from: 0b01, to: 0b110, both: 0, rest: 5_000_000 };
         let faults = [
             TimedFault { at: 1_000_000, fault: cut },
-            TimedFault { at: 2_000_000, fault: Fault::Reset { from: 0, to: 2 } },
+            TimedFault { at: 2_000_000, fault: Fault::Reset { from: 0, to: 5 } },
             TimedFault { at: 3_000_000, fault: Fault::CrashLeader { outputs: 1, rest: u64::MAX } },
         ];
         let bar = |from, to, what: &str| Bar { from, to, what: what.to_string() };
@@ -185,7 +187,8 @@ mod tests {
             bar(2_000, 2_000, "the connections between m1 and m3 break"),
             bar(3_000, 9_000, "the leader loses power for good"),
         ];
-        assert_eq!(bars(&faults, 9_000), expected);
+        let plan = Plan { faults: faults.into(), shape: Shape::R3, ..Plan::default() };
+        assert_eq!(bars(&plan, 9_000), expected);
     }
 
     #[test]

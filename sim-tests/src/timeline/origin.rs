@@ -108,7 +108,7 @@ impl Origin {
                 format!("from {} s on{after}: {what}", seconds(*times.end()))
             }
             Self::Planned { at } => {
-                format!("this failure needs the plan's fault or call at {} s", seconds(*at))
+                format!("the run passes if its schedule ends before the line at {} s", seconds(*at))
             }
         }
     }

@@ -235,7 +235,7 @@ pub(super) fn all_events(plan: Option<&Plan>, log: &EventLog, until: u64) -> Vec
     let noun = if plan.member_changes.is_empty() { "member " } else { "machine " };
     let timed = plan.faults.iter().filter(|it| it.at <= until && !faults::is_observed(&it.fault));
     let timed = timed.map(|timed_fault| {
-        let what = faults::sentence(&timed_fault.fault, noun);
+        let what = faults::sentence(&timed_fault.fault, noun, &plan.shape);
         let subjects = named_in(&what).into_iter().filter(|it| it.member().is_some()).collect();
         let at = timed_fault.at / 1_000;
         Event { subjects, ..Event::new(at, Kind::Fault, TIMED_FAULT.to_owned(), what) }

@@ -121,12 +121,12 @@ impl Plan {
             ["fault-profile" | "weather", key, value]
                 if self.fault_profile.set(field_of(key), number(value)?) => {}
             ["fault", at, fault, rest @ ..] => {
-                let unknown = || format!("unknown fault: {fault} {}", rest.join(" "));
+                let unknown = || describe_unknown("fault", Fault::WORDS, fault, rest);
                 let fault = Fault::read(fault, &numbers(rest)?).ok_or_else(unknown)?;
                 self.faults.push(TimedFault { at: number(at)?, fault });
             }
             ["call", at, worker, client_call, rest @ ..] => {
-                let unknown = || format!("unknown call: {client_call} {}", rest.join(" "));
+                let unknown = || describe_unknown("call", ClientCall::WORDS, client_call, rest);
                 let client_call =
                     ClientCall::read(client_call, &numbers(rest)?).ok_or_else(unknown)?;
                 self.client_calls.push(TimedCall {
@@ -137,13 +137,13 @@ impl Plan {
             }
             ["member-change" | "chore", at, member_change, rest @ ..] => {
                 let unknown =
-                    || format!("unknown member change: {member_change} {}", rest.join(" "));
+                    || describe_unknown("member change", MemberChange::WORDS, member_change, rest);
                 let member_change =
                     MemberChange::read(member_change, &numbers(rest)?).ok_or_else(unknown)?;
                 self.member_changes.push(TimedMemberChange { at: number(at)?, member_change });
             }
             ["auth-change" | "order", at, order, rest @ ..] => {
-                let unknown = || format!("unknown auth change: {order} {}", rest.join(" "));
+                let unknown = || describe_unknown("auth change", AuthChange::WORDS, order, rest);
                 let order = AuthChange::read(order, &numbers(rest)?).ok_or_else(unknown)?;
                 self.auth_changes.push(TimedAuthChange { at: number(at)?, order });
             }
@@ -187,6 +187,13 @@ fn number(word: &str) -> Result<u64, String> {
 
 pub(super) fn numbers(words: &[&str]) -> Result<Vec<u64>, String> {
     words.iter().map(|word| number(word)).collect()
+}
+
+fn describe_unknown(noun: &str, known: &[&str], word: &str, numbers: &[&str]) -> String {
+    match known.contains(&word) {
+        true => format!("the {noun} {word} does not take {} numbers", numbers.len()),
+        false => format!("unknown {noun}: {word} {}", numbers.join(" ")),
+    }
 }
 
 #[cfg(test)]

@@ -9,8 +9,9 @@ use quorate_core::time::{Duration, Time};
 use super::table::{Cause, EFFECTS, Effect, ROWS, Span};
 use crate::oracle::liveness::Pace;
 
-/// The number of past causes that a failure names.
+/// The number of past causes that a failure names, and the age of the oldest.
 const NAMED_MAX: usize = 6;
+const NAMED_AGE_MAX: Duration = Duration::from_secs(3);
 
 /// The part of the world that a cause concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -150,13 +151,30 @@ impl Excuses {
             let mut ends = record.ends.clone();
             let lasting = ROWS.iter().filter(|row| record.lasting & bit(row.0) != 0);
             ends.extend(lasting.map(|row| (row.0, now)));
-            ends.remove(&Cause::NoWatchers);
+            // These are no trouble.
+            ends.retain(|cause, _| !matches!(cause, Cause::NoWatchers | Cause::RulesOfEtcd));
             all.extend(ends.into_iter().map(|(cause, end)| (now.since(end), cause, place)));
         }
         all.sort_unstable();
-        let text = |(age, cause, place): &(Duration, Cause, &Place)| {
-            format!("\n  {cause:?} {place}, {} ms ago", age.as_millis())
+        let text = |(age, cause, place): &(Duration, Cause, &Place)| match age.as_millis() {
+            0 => format!("{} {place}, now", in_words(*cause)),
+            ms => format!("{} {place}, until {ms} ms before", in_words(*cause)),
         };
-        all.iter().take(NAMED_MAX).map(text).collect()
+        all.retain(|(age, ..)| *age <= NAMED_AGE_MAX);
+        if all.is_empty() {
+            return String::new();
+        }
+        let texts = Vec::from_iter(all.iter().take(NAMED_MAX).map(text));
+        format!("\n  (these do not excuse it: {})", texts.join("; "))
     }
+}
+
+/// `SlowLog` becomes `slow log`.
+fn in_words(cause: Cause) -> String {
+    let mut words = String::new();
+    for letter in format!("{cause:?}").chars() {
+        words.extend((letter.is_uppercase() && !words.is_empty()).then_some(' '));
+        words.push(letter.to_ascii_lowercase());
+    }
+    words
 }
