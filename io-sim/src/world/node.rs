@@ -159,7 +159,7 @@ pub(super) struct Node<F: Factory> {
     /// A read of its state that will fail, or has failed; until the repair.
     pub(super) read_fault: Option<Arc<ReadFault>>,
     pub(super) conf_state_index: ConfStateIndex,
-    /// Entries after this one count towards the next cut of its log. `None` once it has sent a
+    /// Entries after this one count towards the next cut of its log. `None` once it has taken a
     /// snapshot in this run: the receiver may have held its last cut back.
     pub(super) cuts_log_from: Option<LogIndex>,
 }

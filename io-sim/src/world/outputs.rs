@@ -33,10 +33,14 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn execute_replica(&mut self, node: usize, output: ReplicaOutput) {
         let (member, now) = (self.nodes[node].id(), self.now());
         match output {
-            ReplicaOutput::ToState(message) => self.forward_to_state(node, message),
+            ReplicaOutput::ToState(message) => {
+                if matches!(message, ToState::TakeSnapshot) {
+                    self.nodes[node].cuts_log_from = None;
+                }
+                self.forward_to_state(node, message);
+            }
             ReplicaOutput::Send { to, message } => self.send_raft(node, to, message, None),
             ReplicaOutput::SendSnapshot { to, announcement, snapshot } => {
-                self.nodes[node].cuts_log_from = None;
                 self.send_raft(node, to, announcement, Some(snapshot));
             }
             ReplicaOutput::Persist(batch) => {

@@ -27,6 +27,7 @@ use super::driver::{MILLISECOND, Phase, World};
 use super::factory::Factory;
 use super::liveness_checks::{TIMEOUT, longest_life};
 use super::observe::{Observer, Verdict, Violation};
+use super::plan::Setup;
 
 /// The name under which failures are reported.
 const ORACLE: &str = "at-rest";
@@ -189,6 +190,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         let copy = &mut fresh.world;
         copy.check_duties().map_err(|what| format!("in a fresh copy of the cluster, {what}"))?;
         self.check_duties().map_err(|what| format!("nobody calls, but {what}"))?;
+        // Only a leader that knows limits repeats them, and the copy may have another leader.
+        let lacks_limits = |node: usize| !self.nodes[node].config.knows_limits;
+        let leaders_differ = self.leader().map(lacks_limits) != copy.leader().map(lacks_limits);
+        if leaders_differ && self.setup.iter().any(Setup::changes_limits) {
+            return Ok(());
+        }
         self.inventory(fresh.index).compare(&copy.inventory(fresh.index))
     }
 }

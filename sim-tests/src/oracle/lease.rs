@@ -55,6 +55,8 @@ const NAME: &str = "lease";
 const LINGER: Duration = Duration::from_secs(12);
 /// Maximum time from a lease's end to its revoke, lost proposals included, while entries commit.
 const WORK: Duration = Duration::from_secs(10);
+/// The part of `WORK` that does not grow with the election timeout, after a revoke was refused.
+const RETRY_MIN: Duration = Duration::from_secs(8);
 /// Like `WORK`, while no message is lost.
 const WORK_AT_REST: Duration = Duration::from_secs(2);
 /// Time for which a member may not know that it was deposed, after its clock stood still.
@@ -493,8 +495,9 @@ impl Lease {
             let (last, left) = self.most_left(life, |_| true);
             let last = last.max(since).max(self.still_at(at, None));
             let ends = last + self.pace.longest(left);
-            // An end that was held up is proposed only after a while.
-            let due = (ends + work).max(self.halted.map_or(Time::ZERO, |at| at + WORK));
+            // An end that was held up is proposed again after the timeout of a request.
+            let retry = WORK.max(RETRY_MIN + 2 * self.pace.longest(self.pace.election_timeout));
+            let due = (ends + work).max(self.halted.map_or(Time::ZERO, |at| at + retry));
             if due < at && !self.is_being_renewed(lease) {
                 let ttl = life.checkpoint.map_or(life.ttl, |it| it.left);
                 let (ttl, over) = (ttl.as_secs(), at.since(last).as_millis());

@@ -190,12 +190,55 @@ impl Auth {
 
 #[cfg(test)]
 mod tests {
-    use quorate_io_sim::world::Schedule;
+    use std::sync::Arc;
+
+    use quorate_core::error::StorageFault;
+    use quorate_core::member::{Config, Replica, State};
+    use quorate_core::storage::{LogContents, SnapshotMetadata, StateRead};
+    use quorate_core::time::Time;
+    use quorate_io_sim::world::factory::Factory;
     use quorate_io_sim::world::plan::Setup;
+    use quorate_io_sim::world::{Schedule, Wanted};
+    use quorate_proto::raftpb::ConfState;
 
     use super::*;
     use crate::failure::check_schedule;
     use crate::scenario::shape;
+
+    /// The current members, which hide their memory as released ones do. A run gives them no rest.
+    struct Opaque;
+
+    impl Factory for Opaque {
+        type Replica = Replica;
+        type State = State;
+
+        fn open_state(
+            &self,
+            config: &Config,
+            store: Arc<dyn StateRead>,
+            now: Time,
+        ) -> Result<State, StorageFault> {
+            State::open(config, store, now)
+        }
+
+        fn snapshot_metadata(&self, state: &State) -> SnapshotMetadata {
+            state.snapshot_metadata()
+        }
+
+        fn open_replica(
+            &self,
+            config: &Config,
+            stored: SnapshotMetadata,
+            log: LogContents,
+            now: Time,
+        ) -> Result<Replica, StorageFault> {
+            Replica::open(config, stored, log, now)
+        }
+
+        fn conf_state(&self, replica: &Replica) -> ConfState {
+            replica.conf_state()
+        }
+    }
 
     #[test]
     fn released_members_run_like_the_current_ones() {
@@ -204,7 +247,8 @@ mod tests {
         let schedule = Schedule::new(Plan::calm(1, shape(3, 1)), setup);
         let (released, failure) = check_schedule::<Members>(&schedule, true, 0);
         assert!(failure.is_none(), "{failure:?}");
-        let (current, _) = check_schedule::<CoreMembers>(&schedule, true, 0);
+        let oracles = CoreMembers::oracles(&schedule.plan);
+        let current = schedule.run(Opaque, oracles, Wanted::default());
         assert_eq!((released.events, released.answered), (current.events, current.answered));
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_core::backup::{
-    Backup, Bucket as _, Catalog, HeartbeatName, Kind, Object, Settings, Span, Timeline,
+    Backup, Bucket as _, Catalog, Heartbeat, HeartbeatName, Inventory, Kind, Object, Settings,
+    Span, Timeline,
 };
 use quorate_core::time::{Duration, Time};
 
@@ -75,8 +76,12 @@ impl Backups {
         let span = span.ok_or("the newest state cannot be restored from the bucket")?;
         let local = leader.clock.local(now);
         let health = machine.health(local);
-        if health.faults > 0 && self.harm_found_by == 0 && !folder.looks_like_loss() {
-            return Err(format!("the leader finds {} faults in a sound bucket", health.faults));
+        if health.faults > 0 && self.harm_found_by == 0 {
+            let inventory = Inventory::load(&self.objects.reader()).unwrap_or_default();
+            let contents = inventory.timelines.get(&timeline);
+            if !contents.is_some_and(|it| folder.looks_like_loss(&it.heartbeats)) {
+                return Err(format!("the leader finds {} faults in a sound bucket", health.faults));
+            }
         }
         let lists_often = settings.retention <= RETENTION_MAX;
         // Between two lists, a leader does not count the segments that it uploads beside a base.
@@ -100,16 +105,24 @@ impl Folder {
         object.stored_ms.max(object.name.last.time_ms) < self.cutoff_ms
     }
 
-    /// Whether a leader has stopped after a base, and before the segments that lead to it.
-    fn looks_like_loss(&self) -> bool {
-        self.catalog.spans.iter().skip(1).filter(|span| !span.follows_gap()).any(|span| {
-            let index = span.first().position.index;
-            let names = || self.heartbeats.iter().map(|(name, _)| name);
-            let term = names().filter(|it| it.index <= index).map(|it| it.term).max();
-            let next = names().find(|it| Some(it.term) > term).map_or(u64::MAX, |it| it.index);
-            let mut later = self.catalog.spans.iter().map(|span| span.first().position.index);
-            next < u64::MAX && !later.any(|first| index < first && first < next)
-        })
+    /// Whether a leader has skipped segments after its last heartbeat, and has stored a later
+    /// object. Nothing in the bucket tells that from a loss.
+    fn looks_like_loss(&self, heartbeats: &[Heartbeat]) -> bool {
+        let names = || self.catalog.objects.iter().map(|object| object.name);
+        let segments = || names().filter_map(|name| Some((name.after()?.index, name.index())));
+        let is_missing = |index| !segments().any(|(after, last)| after < index && index <= last);
+        let after_holes = segments().filter(|(after, _)| is_missing(*after)).map(|(_, last)| last);
+        let unmarked = self.catalog.spans.iter().skip(1).filter(|span| !span.follows_gap());
+        let unvouched = |index: u64| {
+            let mut pairs = heartbeats.windows(2);
+            pairs.find(|pair| pair[0].last.position.index < index && index < pair[1].name.index)
+        };
+        let has_one_leader = |pair: &[Heartbeat]| {
+            let terms = pair[0].name.term + 1..pair[1].name.term;
+            !self.heartbeats.iter().any(|(probe, _)| terms.contains(&probe.term))
+        };
+        after_holes.filter_map(unvouched).any(has_one_leader)
+            || unmarked.map(|span| span.first().position.index).find_map(unvouched).is_some()
     }
 
     /// A base is replaced if the changes since are larger, or if it was stored before `aged_ms`.

@@ -67,8 +67,6 @@ const MEANT: &[&str] = &[
     "state.confirmed",
     "state.single_member",
     "view.facts.is_single_member",
-    // One side's proposals are dropped, and a view has the number that waited when it was made.
-    "view.facts.pending",
     // Back-offs outlast their causes. The scripts show that they have no effect after a long calm.
     "replica.lag.rest",
     "replica.priorities.failures",

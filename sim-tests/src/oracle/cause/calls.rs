@@ -27,6 +27,7 @@ enum Way {
     Write,
     PhysicalCompaction,
     Read,
+    LeaseQuery,
     Renewal,
     /// It changes the members or the leader.
     Admin,
@@ -61,7 +62,7 @@ fn way_of(operation: &Operation) -> Way {
     match request {
         Request::Compact(compaction) if compaction.physical => Way::PhysicalCompaction,
         Request::LeaseKeepAlive(_) => Way::Renewal,
-        Request::LeaseTimeToLive(_) => Way::Read,
+        Request::LeaseTimeToLive(_) => Way::LeaseQuery,
         Request::MemberAdd(_) | Request::MemberRemove(_) | Request::MemberUpdate(_) => Way::Admin,
         Request::MemberPromote(_) | Request::MoveLeader(_) | Request::Downgrade(_) => Way::Admin,
         _ => Way::Write,
@@ -106,7 +107,7 @@ impl Call {
     /// The time until which the world explains that it waits.
     fn hindered_until(&self, truth: &Truth) -> Time {
         let effects: &[Effect] = match self.way {
-            Way::Read => &[Effect::Delay, Effect::Retry],
+            Way::Read | Way::LeaseQuery => &[Effect::Delay, Effect::Retry],
             Way::Renewal => &[Effect::Delay, Effect::Retry, Effect::LateExpiry],
             _ if self.may_be_lost || self.may_be_skipped => return Time::FAR,
             Way::Admin if truth.anywhere(Effect::Delay) >= self.called_at => return Time::FAR,
@@ -140,8 +141,11 @@ impl Call {
                 at_leader(effect).max(truth.leadership.1)
             }
             // The refusal may be that of an earlier leader.
-            Effect::Corrupt if matches!(self.way, Way::Read | Way::Renewal) => {
+            Effect::Corrupt if matches!(self.way, Way::LeaseQuery | Way::Renewal) => {
                 truth.anywhere(effect)
+            }
+            Effect::NoLeader if matches!(self.way, Way::LeaseQuery | Way::Renewal) => {
+                truth.members.keys().map(|id| truth.at(*id, effect)).fold(Time::ZERO, Time::max)
             }
             _ => Time::ZERO,
         };

@@ -165,6 +165,14 @@ impl Leaders {
             contact.acknowledged = message.index.max(contact.acknowledged);
         }
         self.compare_logs(truth, now, message.to);
+        // No message shows a handover that waits for its successor.
+        if truth.leader == Some(message.to)
+            && is_preferred(truth, now, message.from) == Some(true)
+            && truth.leading().is_some_and(|(_, leader)| leader.voters.contains(&message.from))
+        {
+            let begins_by = now + truth.timers.longest(Span::Heartbeats(2));
+            truth.note(message.to, Cause::Handover, begins_by);
+        }
     }
 
     /// Notes if the leader's disk lacks an entry for long that a quorum of the others has. A stall
@@ -231,15 +239,9 @@ impl Leaders {
     fn check_handover(&mut self, truth: &mut Truth, now: Time, sent: &Sent) -> Checked {
         let Sent { from, to, .. } = *sent;
         self.compare_logs(truth, now, from);
-        let is_preferred = match (truth.members.get(&from), truth.members.get(&to)) {
-            (Some(leader), Some(successor)) => {
-                let known_since = truth.leadership.1;
-                successor.priority > leader.priority
-                    && now.since(known_since) >= truth.timers.shortest(PROBATION_MIN)
-            }
-            // The leader cannot know that its successor has just stopped.
-            _ => truth.config.leader_priority.is_some(),
-        };
+        // The leader cannot know that its successor has just stopped.
+        let has_priorities = truth.config.leader_priority.is_some();
+        let is_preferred = is_preferred(truth, now, to).unwrap_or(has_priorities);
         if !is_preferred && truth.at(from, Effect::StepDown) < now {
             return Err(format!("member {from} hands leadership over to {to}"));
         }
@@ -258,6 +260,12 @@ impl Leaders {
         }
         Err(format!("member {id} steps down as the leader"))
     }
+}
+
+/// Whether the leader may give way to this member's priority; `None` if that does not run.
+fn is_preferred(truth: &Truth, now: Time, id: MemberId) -> Option<bool> {
+    let is_higher = truth.members.get(&id)?.priority > truth.leading()?.1.priority;
+    Some(is_higher && now.since(truth.leadership.1) >= truth.timers.shortest(PROBATION_MIN))
 }
 
 /// The member that is to be removed, if the input asks for that.

@@ -73,6 +73,8 @@ pub(super) enum Effect {
     NextTurn,
     /// A leader hands over or steps down although it hears a quorum.
     StepDown,
+    /// A handover may be under way.
+    Transfer,
     /// A member takes no part in elections.
     Absence,
     /// A voter that does not work is not replaced.
@@ -143,9 +145,9 @@ pub(super) const ROWS: &[Row] = {
         (Outdated, &[Delay, Absence, SlowRepair], Millis(2_000)),
         (Learner, &[NotForLearner], Zero),
         (NoWatchers, &[Batch], Heartbeats(2)),
-        (HandoverRequest, &[StepDown, Delay], Elections(1)),
+        (HandoverRequest, &[StepDown, Delay, Transfer], Elections(1)),
         (MemberChange, &[Delay, Silence, Absence, StepDown, KeptVoter], Heartbeats(2)),
-        (Handover, &[Delay], Elections(1)),
+        (Handover, &[Delay, Transfer], Elections(1)),
         (PromisedVote, &[Delay, Silence, NextTurn], Elections(1)),
         (Election, &[Delay, Silence, NoLeader, SlowRepair], Heartbeats(2)),
         (Leaderless, &[NoLeader], Zero),

@@ -20,7 +20,10 @@ impl Observer for Uninformed {
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         match seen {
             ShellObservation::Troubled { .. }
-            | ShellObservation::Fed { input: StateInput::DbSize { .. }, .. } => Ok(()),
+            | ShellObservation::Fed {
+                input: StateInput::DbSize { .. } | StateInput::Damaged { .. },
+                ..
+            } => Ok(()),
             _ => self.0.observe_shell(at, seen),
         }
     }

@@ -245,6 +245,10 @@ impl Truth {
         match *seen {
             ShellObservation::Opened(config) => self.follow_start(now, config),
             ShellObservation::Troubled { member, trouble, until, .. } => {
+                // A leader counts the time of its handover in ticks.
+                if trouble == Trouble::Pause && self.at(member, Effect::Transfer) >= now {
+                    self.note(member, Cause::Handover, until);
+                }
                 self.follow_trouble(member, trouble, until);
             }
             ShellObservation::Published(view) => self.follow_facts(now, view.facts()),
