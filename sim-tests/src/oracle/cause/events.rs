@@ -6,13 +6,16 @@ use std::collections::BTreeMap;
 
 use quorate_core::ids::{MemberId, StreamId};
 use quorate_core::member::{StateInput, StateOutput};
-use quorate_core::time::Time;
+use quorate_core::time::{Duration, Time};
 use quorate_io_sim::world::shell_observation::ShellObservation;
 
 use super::Checked;
 use super::table::Effect;
 use super::truth::Truth;
 use super::waits::Elapsed;
+
+/// An old event may also be a wrong one, which is worse. So the oracle `watch` sees it first.
+const DELIVERY_MAX: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Default)]
 struct Hub {
@@ -26,18 +29,21 @@ struct Hub {
 #[derive(Debug, Default)]
 pub(super) struct Events {
     hubs: BTreeMap<MemberId, Hub>,
+    /// The first objection, and when it counts.
+    objection: Option<(Time, String)>,
 }
 
 impl Events {
-    pub(super) fn note_elapsed(&mut self, truth: &Truth, elapsed: Elapsed) {
+    pub(super) fn check(&mut self, truth: &Truth, elapsed: Elapsed) -> Checked {
         for (id, hub) in self.hubs.iter_mut().filter(|_| elapsed.idle_since < elapsed.now) {
             if truth.at(*id, Effect::LateEvents) < elapsed.idle_since {
                 hub.settled = (hub.revision, elapsed.idle_since);
             }
         }
+        self.objection.take_if(|(at, _)| *at <= elapsed.now).map_or(Ok(()), |(_, what)| Err(what))
     }
 
-    pub(super) fn observe_shell(&mut self, now: Time, seen: &ShellObservation<'_>) -> Checked {
+    pub(super) fn follow_shell(&mut self, now: Time, seen: &ShellObservation<'_>) {
         match *seen {
             ShellObservation::Opened(config) => _ = self.hubs.remove(&config.member),
             ShellObservation::Published(view) => {
@@ -53,18 +59,18 @@ impl Events {
             },
             ShellObservation::Emitted { member, output: StateOutput::Stream { stream, frame } } => {
                 let first = frame.events.first().and_then(|event| event.kv.as_ref());
-                let Some(revision) = first.map(|kv| kv.mod_revision) else { return Ok(()) };
+                let Some(revision) = first.map(|kv| kv.mod_revision) else { return };
                 let Hub { settled: (known, idle_at), streams, .. } = self.hub(member);
                 if revision <= *known && streams.get(stream).is_some_and(|at| at < idle_at) {
                     let (stream, ms) = (stream.0, now.since(*idle_at).as_millis());
-                    return Err(format!(
-                        "member {member} sends revision {revision} to stream {stream} {ms} ms late"
-                    ));
+                    let what = format!(
+                        "member {member} sent revision {revision} to stream {stream} {ms} ms late"
+                    );
+                    self.objection.get_or_insert((now + DELIVERY_MAX, what));
                 }
             }
             _ => {}
         }
-        Ok(())
     }
 
     fn hub(&mut self, member: MemberId) -> &mut Hub {

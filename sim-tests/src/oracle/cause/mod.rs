@@ -68,10 +68,11 @@ impl Checks {
         let truth = &mut self.truth;
         self.calls.follow_shell(truth, now, seen);
         self.leaders.follow_shell(truth, now, seen);
+        self.events.follow_shell(now, seen);
         match *seen {
             ShellObservation::Elapsed { idle_since, .. } => {
                 let elapsed = Elapsed { now, idle_since };
-                self.events.note_elapsed(truth, elapsed);
+                self.events.check(truth, elapsed)?;
                 self.waits.check(truth, elapsed)?;
                 self.calls.check(truth, elapsed)?;
                 leaders::check_elected(truth, elapsed)
@@ -79,7 +80,7 @@ impl Checks {
             ShellObservation::Noted { member, note } => {
                 alarms::check_note(truth, now, member, note)
             }
-            _ => self.events.observe_shell(now, seen),
+            _ => Ok(()),
         }
     }
 
