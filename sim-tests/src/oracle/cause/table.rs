@@ -175,7 +175,7 @@ pub(super) const REPLACEMENT_MAX: Span = Span::Elections(20);
 /// The time for which a member must have run until its priority counts.
 pub(super) const PROBATION_MIN: Span = Span::Elections(9);
 
-/// What makes a refusal right.
+/// The kind of reason that a refusal needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
     /// The request and the data. Another oracle compares the refusal with a model.

@@ -110,7 +110,7 @@ impl Truth {
         own.max(self.excuses.until(Place::Cluster, effect))
     }
 
-    /// The same for two members and their link.
+    /// The time until which the causes at two members, or on their link, excuse an effect.
     pub(super) fn between(&self, one: MemberId, other: MemberId, effect: Effect) -> Time {
         if !self.members.contains_key(&one) || !self.members.contains_key(&other) {
             return Time::FAR;
