@@ -8,6 +8,9 @@
 //!
 //! Between bases it runs surveys and their tasks. Those go on while uploads fail, because a bucket
 //! that is full takes no upload before something is deleted.
+//!
+//! Invariant: while the coverage is whole, a base is stored after the segments that lead to it.
+//! Readers take segments that are missing before such a base for lost ones.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -120,6 +123,7 @@ impl Chain {
 
     /// Entries up to `index` may be missing in the bucket.
     pub(super) fn on_gap(&mut self, since: Time, index: u64) {
+        self.drop_waiting_base();
         self.sound_from = self.sound_from.max(index);
         if core::mem::replace(&mut self.coverage, Coverage::Broken) == Coverage::Whole {
             self.whole_at = since;
@@ -148,9 +152,22 @@ impl Chain {
         self.is_broken() || self.coverage == Coverage::Whole && is_due
     }
 
-    /// The newest point that a survey must find. A base may be ahead of the uploads.
+    /// The newest point that a survey must find. A base after a gap may be ahead of the uploads.
     fn surveyed(&self) -> Option<Point> {
         self.uploaded.max(self.base).filter(|it| it.position.index >= self.sound_from)
+    }
+
+    /// Whether a base has begun, and waits for the segments that lead to it.
+    fn is_base_waiting(&self) -> bool {
+        let (Some(writer), Some(stored)) = (&self.writer, self.surveyed()) else { return false };
+        self.coverage == Coverage::Whole && stored.position.index < writer.point.position.index
+    }
+
+    /// Frees the snapshot of a base whose segments may never come.
+    fn drop_waiting_base(&mut self) {
+        if self.is_base_waiting() {
+            (self.writer, self.is_base_wanted) = (None, true);
+        }
     }
 
     /// When the next survey is due. The first one waits for an upload, unless that fails.
@@ -164,6 +181,9 @@ impl Chain {
 
     /// When [`poll`](Self::poll) has something to do.
     pub(super) fn poll_timeout(&self, is_failing: bool) -> Option<Time> {
+        if self.is_base_waiting() {
+            return None;
+        }
         let has_work =
             self.writer.is_some() || self.is_base_due() && !is_failing || !self.tasks.is_empty();
         let planned = self.survey_at(is_failing).into_iter().chain(self.tasks.sample_at()).min();
@@ -173,6 +193,9 @@ impl Chain {
 
     /// `is_failing`: uploads fail, so no base begins.
     pub(super) fn poll(&mut self, now: Time, is_failing: bool) -> Option<Step> {
+        if is_failing {
+            self.drop_waiting_base();
+        }
         self.poll_timeout(is_failing).filter(|at| *at <= now)?;
         if let Some(writer) = self.writer.clone() {
             let bytes_aim = self.settings.segment_bytes;
@@ -276,7 +299,7 @@ impl Chain {
             ("a sample", self.tasks.sample_at()),
             ("a survey", (!awaits_upload || is_failing).then_some(*survey_at)),
         ];
-        for (what, at) in work.into_iter().filter(|_| is_idle) {
+        for (what, at) in work.into_iter().filter(|_| is_idle && !self.is_base_waiting()) {
             let due = at.map_or(Time::FAR, |at| at.max(*pause_until));
             assert!(wake <= due, "{what} is due at {due}, but the timer is at {wake}");
         }
@@ -293,6 +316,11 @@ impl Chain {
     fn on_part(&mut self, now: Time, writer: BaseWriter) {
         self.failures = 0;
         let BaseWriter { point, stored_bytes, .. } = writer;
+        debug_assert!(
+            self.is_broken()
+                || self.surveyed().is_none_or(|it| it.position.index >= point.position.index),
+            "a base has overtaken its segments: {self:?}"
+        );
         // After another gap, this base no longer leads to the newest segments.
         let is_useful = point.position.index >= self.sound_from;
         if is_useful && writer.is_finished() {

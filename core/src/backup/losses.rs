@@ -22,11 +22,8 @@ const READ_MAX: usize = 64;
 
 /// The spans after which the bucket has lost objects. The heartbeats are in order.
 pub(super) fn spans_before<'a>(catalog: &'a Catalog, heartbeats: &[Heartbeat]) -> Vec<&'a Span> {
-    let is_loss = |pair: &&[Span]| {
-        let gap = between(pair);
-        let is_expected = pair[1].follows_gap() || is_skipped(heartbeats, gap.end);
-        !is_expected || has_loss(catalog, heartbeats, &gap)
-    };
+    let is_loss =
+        |pair: &&[Span]| !pair[1].follows_gap() || has_loss(catalog, heartbeats, &between(pair));
     catalog.spans.windows(2).filter(is_loss).map(|pair| &pair[0]).collect()
 }
 
@@ -53,12 +50,6 @@ pub(super) fn count(
 /// The entries between two spans. Each range here leads from one entry's state to another's.
 fn between(pair: &[Span]) -> Range<u64> {
     pair[0].last().position.index..pair[1].first().position.index
-}
-
-/// Whether a leader has dropped the segment with this entry, after it had begun a base there.
-fn is_skipped(heartbeats: &[Heartbeat], index: u64) -> bool {
-    let mut neighbours = heartbeats.iter().flat_map(|heartbeat| heartbeat.uploaded.windows(2));
-    neighbours.any(|runs| runs[0].end < index && index <= runs[1].start)
 }
 
 fn has_loss(catalog: &Catalog, heartbeats: &[Heartbeat], gap: &Range<u64>) -> bool {

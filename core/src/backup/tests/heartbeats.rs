@@ -1,7 +1,7 @@
 //! The names of heartbeats, and the losses that they prove.
 
 use super::cluster::{Leader, Memory, START_MS, settings, timeline};
-use crate::backup::{Catalog, Contents, Input, Settings, Wanted};
+use crate::backup::{Catalog, Contents, Input, Kind, Settings, Wanted};
 use crate::machine::Machine as _;
 use crate::time::Time;
 
@@ -84,6 +84,18 @@ fn change_that_a_crashed_leader_never_uploaded_is_no_loss() {
     let mut first = after_twelve_writes(&bucket);
     first.apply(&bucket, Some(first.leads));
     assert_eq!(count_losses(&bucket, &mut first.next(DAY)), 0);
+}
+
+#[test]
+fn unmarked_base_of_the_same_entry_hides_no_gap() {
+    let bucket = Memory::default();
+    after_twelve_writes(&bucket);
+    let mut span = load(&bucket).1.spans.remove(0);
+    let mut unmarked = span.bases[0].clone();
+    unmarked.parts[0].name.kind =
+        Kind::Part { attempt: 0, follows_gap: false, number: 0, is_last: true };
+    span.bases.insert(0, unmarked);
+    assert!(span.follows_gap());
 }
 
 #[test]

@@ -106,13 +106,12 @@ impl Folder {
     }
 
     /// Whether a leader has skipped segments after its last heartbeat, and has stored a later
-    /// object. Nothing in the bucket tells that from a loss.
+    /// segment. Nothing in the bucket tells that from a loss.
     fn looks_like_loss(&self, heartbeats: &[Heartbeat]) -> bool {
         let names = || self.catalog.objects.iter().map(|object| object.name);
         let segments = || names().filter_map(|name| Some((name.after()?.index, name.index())));
-        let is_missing = |index| !segments().any(|(after, last)| after < index && index <= last);
+        let is_missing = |index| !segments().any(|(_, last)| last == index);
         let after_holes = segments().filter(|(after, _)| is_missing(*after)).map(|(_, last)| last);
-        let unmarked = self.catalog.spans.iter().skip(1).filter(|span| !span.follows_gap());
         let unvouched = |index: u64| {
             let mut pairs = heartbeats.windows(2);
             pairs.find(|pair| pair[0].last.position.index < index && index < pair[1].name.index)
@@ -122,7 +121,6 @@ impl Folder {
             !self.heartbeats.iter().any(|(probe, _)| terms.contains(&probe.term))
         };
         after_holes.filter_map(unvouched).any(has_one_leader)
-            || unmarked.map(|span| span.first().position.index).find_map(unvouched).is_some()
     }
 
     /// A base is replaced if the changes since are larger, or if it was stored before `aged_ms`.
