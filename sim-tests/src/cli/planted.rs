@@ -21,7 +21,7 @@ pub(super) struct PlantedArgs {
     /// Maximum number of seeds to run for each bug. Seeds that do not hit it are skipped.
     #[arg(long, default_value_t = SEEDS_MAX)]
     seeds: u64,
-    /// Number of seeds to run for each bug before the others of any.
+    /// Number of seeds in a round, in which each bug is looked for that is not found yet.
     #[arg(long, default_value_t = 300)]
     first: usize,
     /// Number of seeds to run in parallel.

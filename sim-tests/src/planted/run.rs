@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::{BUGS, Bug, Checkout, StrikeList};
+use super::{BUGS, Bug, Checkout};
 
 /// Default limit of seeds per bug.
 pub const SEEDS_MAX: u64 = 3_000;
@@ -36,7 +36,7 @@ pub struct Hunt {
     pub root: PathBuf,
     /// Limit of seeds.
     pub seeds_max: u64,
-    /// For each bug, this many of the seeds that hit it are run before the rest of any.
+    /// Number of seeds in a round, in which each bug is looked for that is not found yet.
     pub first_seeds: usize,
     /// Number of seeds to run in parallel.
     pub jobs: u64,
@@ -52,36 +52,34 @@ impl Hunt {
         let checkout = Checkout::open(&self.root)?;
         checkout.write_page()?;
         let binary = checkout.build()?;
-        let hits = self.list_hits(&binary, &checkout.target())?;
-        let list = StrikeList::parse(&std::fs::read_to_string(&hits)?);
+        // A later run of the same build uses this file again.
+        let hits = format!("hits-{:016x}.txt", hash(&std::fs::read(&binary)?));
+        let hits = checkout.target().join(hits);
         let search = Search { hunt: self, binary: &binary, hits: &hits };
         let mut hunted: Vec<_> = chosen.into_iter().map(|bug| (bug, Found::default())).collect();
-        for is_first in [true, false] {
-            for (bug, found) in hunted.iter_mut().filter(|(_, found)| found.seed.is_none()) {
-                let mut seeds = list.seeds_of(bug.name, self.seeds_max);
-                seeds.retain(|seed| *seed >= found.seeds_covered);
-                let is_over = !is_first && found.seeds_covered >= self.seeds_max;
-                if is_over {
-                    continue;
-                }
-                let later = if is_first { seeds.get(self.first_seeds).copied() } else { None };
-                let until = later.unwrap_or(self.seeds_max);
-                search.extend(bug, found, until)?;
-                if found.seed.is_some() || until == self.seeds_max {
-                    on_found(bug, found);
+        let mut until: u64 = 0;
+        while !hunted.is_empty() {
+            until = until.saturating_add(self.first_seeds.max(1) as u64).min(self.seeds_max);
+            self.list_hits(&binary, &hits, until)?;
+            for (bug, mut found) in std::mem::take(&mut hunted) {
+                search.extend(bug, &mut found, until)?;
+                let is_excused = names.is_empty() && bug.is_out_of_reach();
+                if found.seed.is_some() || until == self.seeds_max || is_excused {
+                    on_found(bug, &found);
+                } else {
+                    hunted.push((bug, found));
                 }
             }
         }
         Ok(())
     }
 
-    /// Returns the file with the hits of all seeds. A later run of the same build uses it again.
-    fn list_hits(&self, binary: &Path, folder: &Path) -> io::Result<PathBuf> {
-        let path = folder.join(format!("hits-{:016x}.txt", hash(&std::fs::read(binary)?)));
+    /// Adds the hits of the seeds below `until` to a file, as far as it lacks them.
+    fn list_hits(&self, binary: &Path, path: &Path, until: u64) -> io::Result<()> {
         let start = |shard: u64| {
-            let (seeds, shard) = (self.seeds_max.to_string(), format!("{shard}/{}", self.jobs));
+            let (seeds, shard) = (until.to_string(), format!("{shard}/{}", self.jobs));
             let mut command = Command::new(binary);
-            command.arg("hits").arg(&path).args(["--seeds", &seeds, "--shard", &shard]);
+            command.arg("hits").arg(path).args(["--seeds", &seeds, "--shard", &shard]);
             command.stdin(Stdio::null()).spawn()
         };
         let shards: Vec<_> = (0..self.jobs).map(start).collect::<io::Result<_>>()?;
@@ -90,7 +88,7 @@ impl Hunt {
                 return Err(io::Error::other("cannot list the seeds that hit each bug"));
             }
         }
-        Ok(path)
+        Ok(())
     }
 }
 
