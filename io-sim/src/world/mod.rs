@@ -70,6 +70,7 @@ pub mod network;
 #[doc(hidden)]
 pub mod node;
 pub mod observe;
+#[cfg(feature = "internal")]
 pub mod onset;
 mod operator;
 mod order;
