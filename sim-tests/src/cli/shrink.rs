@@ -60,7 +60,8 @@ pub(super) fn shrink<S: Scenario>(args: &ShrinkArgs) -> Result<Found, io::Error>
         // The signal may have ended the checker, too, so its last verdict does not count.
         if let Some(signal) = signals::received() {
             bar.finish_and_clear();
-            say(&format!("after   {}\nseed {}: {}", sizes(&smallest), first.seed, last.text));
+            say(&format!("after   {}", sizes(&smallest)));
+            say(&format!("seed {}: {}", smallest.plan.seed, last.text));
             exit_early(args, &smallest, &last, signal);
         }
         let checked = checked.map_err(|it| error = Err(it)).ok()?;
@@ -82,7 +83,7 @@ pub(super) fn shrink<S: Scenario>(args: &ShrinkArgs) -> Result<Found, io::Error>
     let seconds = began.elapsed().as_secs();
     say(&format!("after   {}", sizes(&small)));
     say(&format!("runs    {}, {seconds} s", shrunk.runs));
-    say(&format!("seed {}: {}", first.seed, last.text));
+    say(&format!("seed {}: {}", small.plan.seed, last.text));
     if !ends_process(&last) {
         let work = || explain::<S>(&small, 0).summary(&small.plan);
         // An earlier check of a faulty member may never end.

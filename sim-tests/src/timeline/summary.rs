@@ -110,7 +110,7 @@ impl Summary {
         facts.extend(origin.map(|sentence| ("Origin", sentence)));
         facts.extend(compare(objection, oracle));
         let headline = match split_contrast(objection) {
-            Some(Contrast { subject, .. }) if oracle == "twin" => subject.to_owned(),
+            Some(Contrast { subject, .. }) if compares_restart(oracle) => subject.to_owned(),
             Some(Contrast { subject, came: Some(_), .. }) => format!("{subject} is wrong"),
             _ => objection.to_owned(),
         };
@@ -406,7 +406,7 @@ fn compare(objection: &str, oracle: &str) -> Vec<(&'static str, String)> {
     let name = subject.rsplit(": ").next().unwrap_or(subject);
     let [due, came] = match came {
         None => [("Expected", due.to_owned()), ("Instead", name.to_owned())],
-        Some(came) if oracle == "twin" => {
+        Some(came) if compares_restart(oracle) => {
             [("Restarted", due.to_owned()), ("Running", came.to_owned())]
         }
         Some(came) => {
@@ -414,6 +414,11 @@ fn compare(objection: &str, oracle: &str) -> Vec<(&'static str, String)> {
         }
     };
     vec![("Rule", rule), due, came]
+}
+
+/// Whether an oracle sets what runs against a restarted copy, of which either may be wrong.
+fn compares_restart(oracle: &str) -> bool {
+    matches!(oracle, "twin" | "at-rest")
 }
 
 /// What an oracle demands, in one sentence.
