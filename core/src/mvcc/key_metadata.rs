@@ -130,7 +130,7 @@ impl KeyMetadataTable {
     /// Starts a rewrite if one is due and `snapshot` has all rows. It will delete the lists of
     /// records removed so far, so the open row must drop their entries too.
     pub(super) fn on_stored(&mut self, snapshot: &dyn StateRead, index: &Index) {
-        let is_due = self.gone > (self.count / 2).max(self.records_max as u64);
+        let is_due = self.gone > self.count.max(self.records_max as u64) / 2;
         if !is_due || self.renewal.is_some() {
             return;
         }
