@@ -8,10 +8,11 @@
 //! A copy of a member's directory has the original's timeline. So a leader uploads nothing before
 //! it has read the heartbeats there, unless the bucket takes writes but cannot be listed.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::bucket::{Bucket, Fault, Folder, Listed};
-use super::heartbeat::{Heartbeat, HeartbeatName};
+use super::heartbeat::{Heartbeat, HeartbeatName, mixed_from};
 use super::interface::{Event, Leadership, Notice};
 use super::job::Work;
 use super::name::{Name, Point, Timeline};
@@ -26,6 +27,8 @@ const RENAME_INTERVAL: Duration = Duration::from_secs(45 * 60);
 const UNDELETED_MAX: u32 = 256;
 /// The time between searches for other writers.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// The number of earlier leaders whose last heartbeats a search reads.
+const COMPARED_LEADERS: usize = 3;
 /// The time after a failure, and between requests for a new timeline.
 const RETRY: Duration = Duration::from_millis(500);
 /// Searches that fail although the bucket has taken a write, before uploads begin without one.
@@ -293,21 +296,31 @@ impl Periods {
 impl Check {
     pub(super) fn run(self, bucket: &dyn Bucket) -> Result<Writers, Fault> {
         let Self { own, since, revision, predecessor } = self;
-        let (mut newest, mut is_ahead) = (None, false);
+        let (mut leaders, mut is_ahead) = (BTreeMap::new(), false);
         bucket.visit(Folder::Heartbeats(own.timeline), &mut |listed| {
             if let Listed::Heartbeat(name, _) = listed
                 && !name.is_probe()
                 && (name.term, name.writer) != (own.term, own.writer)
             {
                 is_ahead |= name.term >= own.term || name.index >= since;
-                newest = newest.max(Some(name));
+                let last = leaders.entry((name.term, name.writer)).or_insert(name);
+                *last = name.max(*last);
+                if leaders.len() > COMPARED_LEADERS {
+                    leaders.pop_first();
+                }
             }
         })?;
-        let read = newest.map(|name| Heartbeat::read(bucket, name)).transpose()?.flatten();
+        let read = leaders.values().filter_map(|name| Heartbeat::read(bucket, *name).transpose());
+        let read: Vec<Heartbeat> = read.collect::<Result<_, _>>()?;
         let is_further = |last: Point| last.position.index >= since || last.revision > revision;
-        if is_ahead || read.is_some_and(|it| is_further(it.last)) {
+        if is_ahead || read.last().is_some_and(|it| is_further(it.last)) {
             return Ok(Writers::Other);
         }
+        // Restores refuse all that follows the writes of two copies, whoever has added it.
+        if mixed_from(&read).is_some() {
+            return Ok(Writers::Other);
+        }
+        let newest = leaders.into_values().last();
         if predecessor.is_none_or(|term| newest.is_some_and(|it| it.term >= term)) {
             return Ok(Writers::AsExpected);
         }
