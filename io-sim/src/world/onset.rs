@@ -196,6 +196,8 @@ impl<F: Factory> Search<'_, F> {
             }
             true
         });
+        // While the check has another objection, it does not show when this one begins.
+        let onset = onset.filter(|onset| onset.times.end() - onset.times.start() <= SECOND);
         // Members that clients still call are unequal for a moment at any time.
         onset.filter(|onset| onset.times.end() + SECOND < self.failed_at)
     }

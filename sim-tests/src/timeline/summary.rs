@@ -388,6 +388,7 @@ const fn weight(subject: Subject) -> usize {
 fn importance(kind: Kind, oracle: &str) -> usize {
     match kind {
         Kind::Auth if oracle == "auth" => 400,
+        Kind::Fault if oracle == "cause" => 1_000,
         Kind::Fault => 350,
         Kind::Membership => 300,
         Kind::Member => 200,

@@ -97,6 +97,17 @@ fn onset_is_the_entry_that_made_the_state_wrong() {
 }
 
 #[test]
+fn no_onset_is_named_if_another_objection_has_hidden_it() {
+    let text = schedule().write() + "fault 500000000 cut 4 3 1 3400000000\n";
+    let schedule = Schedule::read(&text).unwrap();
+    let factory = || Faulty { check: "settled", steps: Cell::new(0) };
+    let report = schedule.clone().run(factory(), (), Wanted::default());
+    assert!(report.violation.is_some());
+    let onset = find_onset(&schedule, &factory, report.ended_at, None);
+    assert!(onset.is_none(), "{onset:?}");
+}
+
+#[test]
 fn sound_run_has_no_onset() {
     let onset = find_onset(&schedule(), &crate::world::factory::Core::default, u64::MAX, None);
     assert!(onset.is_none(), "{onset:?}");
