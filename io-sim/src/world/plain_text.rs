@@ -53,6 +53,19 @@ macro_rules! worded_enum {
                 };
                 numbers.next().is_none().then_some(item)
             }
+
+            /// Like [`read`](Self::read), with an error that says what may be written.
+            pub(crate) fn parse(noun: &str, word: &str, numbers: &[u64]) -> Result<Self, String> {
+                Self::read(word, numbers).ok_or_else(|| {
+                    let Some(kind) = Self::KINDS.iter().find(|kind| kind.word() == word) else {
+                        let known = Self::WORDS.join(", ");
+                        return format!("unknown {noun}: {word}; the kinds are {known}");
+                    };
+                    let names = kind.fields().into_iter().map(|(name, _)| name.to_uppercase());
+                    let form = Vec::from_iter([word.to_owned()].into_iter().chain(names));
+                    format!("this {noun} is written as `{}`", form.join(" "))
+                })
+            }
         }
     };
 }

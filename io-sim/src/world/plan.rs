@@ -577,8 +577,13 @@ mod tests {
         let text = Plan::draw(1, Shape { seconds: 1, ..Shape::R3 }).write();
         let wrong = format!("{text}fault 5 meteor 1\n");
         let line = wrong.lines().count();
-        let error = PlanError { line, what: String::from("unknown fault: meteor 1") };
-        assert_eq!(Plan::read(&wrong), Err(error));
+        let what = format!("unknown fault: meteor; the kinds are {}", Fault::WORDS.join(", "));
+        assert_eq!(Plan::read(&wrong), Err(PlanError { line, what }));
+        let what = "this fault is written as `fill-disk NODE REST`".into();
+        assert_eq!(
+            Plan::read(&format!("{text}fault 5 fill-disk\n")),
+            Err(PlanError { line, what })
+        );
     }
 
     #[test]

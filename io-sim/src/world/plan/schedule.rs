@@ -483,9 +483,9 @@ impl Schedule {
             // The plan's lines keep their numbers.
             rest.push(match text.split_whitespace().collect::<Vec<_>>()[..] {
                 ["setup", word, ref values @ ..] => {
-                    let read = numbers(values).ok().and_then(|values| Setup::read(word, &values));
-                    let what = || format!("unknown setup: {word} {}", values.join(" "));
-                    setup.push(read.ok_or_else(|| PlanError { line, what: what() })?);
+                    let read =
+                        numbers(values).and_then(|values| Setup::parse("setup", word, &values));
+                    setup.push(read.map_err(|what| PlanError { line, what })?);
                     ""
                 }
                 _ if text.trim() == OWN_TITLE => TITLE,
@@ -542,7 +542,7 @@ mod tests {
         assert_eq!(Schedule::read(&plan.write()), Ok(plan.clone().into()));
         let text = Schedule::new(plan, Vec::new()).write();
         assert_eq!(Schedule::read(&text).unwrap().setup, []);
-        let (line, what) = (text.lines().count() + 1, "unknown setup: locks 1".into());
+        let (line, what) = (text.lines().count() + 1, "this setup is written as `locks`".into());
         assert_eq!(Schedule::read(&(text + "setup locks 1")), Err(PlanError { line, what }));
     }
 }

@@ -121,14 +121,11 @@ impl Plan {
             ["fault-profile" | "weather", key, value]
                 if self.fault_profile.set(field_of(key), number(value)?) => {}
             ["fault", at, fault, rest @ ..] => {
-                let unknown = || describe_unknown("fault", Fault::WORDS, fault, rest);
-                let fault = Fault::read(fault, &numbers(rest)?).ok_or_else(unknown)?;
+                let fault = Fault::parse("fault", fault, &numbers(rest)?)?;
                 self.faults.push(TimedFault { at: number(at)?, fault });
             }
             ["call", at, worker, client_call, rest @ ..] => {
-                let unknown = || describe_unknown("call", ClientCall::WORDS, client_call, rest);
-                let client_call =
-                    ClientCall::read(client_call, &numbers(rest)?).ok_or_else(unknown)?;
+                let client_call = ClientCall::parse("call", client_call, &numbers(rest)?)?;
                 self.client_calls.push(TimedCall {
                     at: number(at)?,
                     worker: number(worker)?,
@@ -136,15 +133,12 @@ impl Plan {
                 });
             }
             ["member-change" | "chore", at, member_change, rest @ ..] => {
-                let unknown =
-                    || describe_unknown("member change", MemberChange::WORDS, member_change, rest);
                 let member_change =
-                    MemberChange::read(member_change, &numbers(rest)?).ok_or_else(unknown)?;
+                    MemberChange::parse("member change", member_change, &numbers(rest)?)?;
                 self.member_changes.push(TimedMemberChange { at: number(at)?, member_change });
             }
             ["auth-change" | "order", at, order, rest @ ..] => {
-                let unknown = || describe_unknown("auth change", AuthChange::WORDS, order, rest);
-                let order = AuthChange::read(order, &numbers(rest)?).ok_or_else(unknown)?;
+                let order = AuthChange::parse("auth change", order, &numbers(rest)?)?;
                 self.auth_changes.push(TimedAuthChange { at: number(at)?, order });
             }
             _ => return Err(format!("cannot read: {line}")),
@@ -187,13 +181,6 @@ fn number(word: &str) -> Result<u64, String> {
 
 pub(super) fn numbers(words: &[&str]) -> Result<Vec<u64>, String> {
     words.iter().map(|word| number(word)).collect()
-}
-
-fn describe_unknown(noun: &str, known: &[&str], word: &str, numbers: &[&str]) -> String {
-    match known.contains(&word) {
-        true => format!("the {noun} {word} does not take {} numbers", numbers.len()),
-        false => format!("unknown {noun}: {word} {}", numbers.join(" ")),
-    }
 }
 
 #[cfg(test)]
