@@ -32,7 +32,7 @@ jobs:
         run: |
           set -o pipefail
           target/ci/quorate-sim run --repeat-every 10 --start "$START" --shard ${{ matrix.shard }}/8 \
-            --minutes "$MINUTES" --jobs 2 | tee run.txt
+            --minutes "$MINUTES" --jobs 2 | (trap '' INT TERM; tee run.txt)
       - name: Tell
         if: always()
         run: |

@@ -25,7 +25,7 @@ jobs:
           # Every pull request has its own seeds, and keeps them when it is pushed again.
           target/ci/quorate-sim run --repeat-every 10 --start "${{ github.event.number }}000000" --minutes 10 \
             --jobs "$(nproc)" --keep-going --known .github/known-failures.txt \
-            --junit failure/result.xml --json failure/result.json | tee run.txt
+            --junit failure/result.xml --json failure/result.json | (trap '' INT TERM; tee run.txt)
       - name: Tell
         if: always()
         run: |

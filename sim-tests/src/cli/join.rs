@@ -1,6 +1,7 @@
 //! `quorate-sim join`: runs seeds of clusters that manage their own members.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Mutex;
 
 use clap::Args;
@@ -8,7 +9,7 @@ use quorate_sim_tests::failure::Found;
 use quorate_sim_tests::join;
 
 use super::parallel::{lock, run_until};
-use super::{invocation, say};
+use super::{invocation, say, signals};
 
 /// Seeds between two lines of progress.
 const PROGRESS_SEEDS: u64 = 100;
@@ -39,7 +40,8 @@ pub(super) struct JoinArgs {
 }
 
 /// Runs seeds until one fails, and prints what has happened in them.
-pub(super) fn run(args: &JoinArgs) -> Found {
+pub(super) fn run(args: &JoinArgs) -> io::Result<Found> {
+    signals::catch()?;
     let (counts, failures) = (Mutex::new(BTreeMap::<_, u64>::new()), Mutex::new(BTreeMap::new()));
     run_until(args.jobs, args.seed.map_or(0..=args.seeds - 1, |seed| seed..=seed), |seed| {
         let outcome = if args.seed.is_some() { join::run(seed) } else { join::run_quietly(seed) };
@@ -52,18 +54,23 @@ pub(super) fn run(args: &JoinArgs) -> Found {
             *lock(&counts).entry(what).or_default() += count;
         }
         outcome.failure.map(|failure| lock(&failures).insert(seed, failure)).is_some()
+            || signals::received().is_some()
     });
     lock(&counts).iter().for_each(|(what, count)| say(&format!("{count:>7}  {what}")));
     let Some((_, failure)) = lock(&failures).pop_first() else {
+        if let Some(signal) = signals::received() {
+            say(&format!("{signal} has ended the run early; nothing has failed so far"));
+            return Ok(Found::Nothing);
+        }
         let missing = STEPS.into_iter().find(|step| !lock(&counts).contains_key(step));
         if let Some(step) = missing.filter(|_| args.seed.is_none() && args.seeds >= STEPS_SEEDS) {
             say(&format!("no seed has reached the step {step}, so nothing has checked it"));
-            return Found::Stuck;
+            return Ok(Found::Stuck);
         }
         say("nothing failed");
-        return Found::Nothing;
+        return Ok(Found::Nothing);
     };
     let seed = failure.seed;
     say(&format!("seed {seed}: {}\n{} replay {seed}", failure.text, invocation::program()));
-    failure.found
+    Ok(failure.found)
 }

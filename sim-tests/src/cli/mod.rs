@@ -119,7 +119,7 @@ pub(crate) fn main<S: Scenario>() -> ExitCode {
         Command::Shrink(args) => shrink::shrink::<S>(&args),
         Command::Check => checker::serve::<S>(),
         Command::Show(args) => watch(args.chosen.name(), || show::show::<S>(&args), say_failure),
-        Command::Join(args) => Ok(join::run(&args)),
+        Command::Join(args) => join::run(&args),
         Command::Orders(args) => Ok(orders::search_all(&args)),
         Command::Coverage(args) => watch("coverage".into(), || coverage::list(&args), say_failure),
         Command::Planted(args) => planted::find_all(&args),
