@@ -138,7 +138,9 @@ impl Observer for Raft {
                 self.proposed.entry(*id).or_default().insert(term.0);
                 Ok(())
             }
-            Observation::Persisting { member, entries, .. } => self.check_entries(*member, entries),
+            Observation::Persisting { member, entries, snapshot, .. } => {
+                self.check_entries(*member, snapshot.as_ref().map(|it| it.term), entries)
+            }
             Observation::Committed { member, entries } => self.check_committed(*member, entries),
             _ => Ok(()),
         };
@@ -188,7 +190,13 @@ impl Raft {
         });
     }
 
-    fn check_entries(&mut self, member: MemberId, entries: &[Entry]) -> Result<(), String> {
+    /// `snapshot` is the term of a snapshot that replaces the log before these entries.
+    fn check_entries(
+        &mut self,
+        member: MemberId,
+        snapshot: Option<Term>,
+        entries: &[Entry],
+    ) -> Result<(), String> {
         let mut before: Option<&Entry> = None;
         for entry in entries {
             let (index, term) = (entry.index.0, entry.term.0);
@@ -198,7 +206,9 @@ impl Raft {
                     let before = before.index;
                     return Err(format!("member {member} writes entry {index} after {before}"));
                 }
-                None => self.logs.of(member).accepted.term(index - 1),
+                None => {
+                    snapshot.map(|term| term.0).or(self.logs.of(member).accepted.term(index - 1))
+                }
             };
             self.check_kept(member, entry)?;
             self.check_change(member, entry, entries)?;

@@ -149,7 +149,10 @@ impl Leaders {
     /// Notes a message by which a leader and a follower know of each other.
     fn follow_message(&mut self, truth: &mut Truth, now: Time, message: Sent) {
         use MessageType::{MsgApp, MsgAppResp, MsgHeartbeat, MsgHeartbeatResp};
-        let is_sign = matches!(message.kind, MsgApp | MsgAppResp | MsgHeartbeat | MsgHeartbeatResp);
+        let is_sign = match truth.members.get(&message.to).is_some_and(|it| it.role.is_leader) {
+            true => matches!(message.kind, MsgApp | MsgAppResp | MsgHeartbeat | MsgHeartbeatResp),
+            false => matches!(message.kind, MsgApp | MsgHeartbeat),
+        };
         // A member without data does not count for a quorum.
         let is_blank = message.reject && message.index == LogIndex(0);
         if !is_sign || is_blank || message.term < truth.term_of(message.to) {
@@ -221,7 +224,11 @@ impl Leaders {
         let is_follower =
             self.voter(id).followed.term == role.term && truth.term_of(id) == role.term;
         let on_link = truth.excuses.until(Place::link(id, leader), Effect::Candidacy);
+        // Another member may tell it of its removal before the leader's replica knows.
+        let is_unlisted = |other: &Member| other.list.iter().all(|member| member.id != id.get());
+        let is_removed = self.voter(id).is_asked_to_go && truth.members.values().any(is_unlisted);
         let is_excused = !is_follower
+            || is_removed
             || !voters.contains(&id)
             || now <= truth.at(id, Effect::Candidacy).max(on_link)
             || id != leader && self.misses(truth, now, id, leader);
@@ -243,7 +250,10 @@ impl Leaders {
         let has_priorities = truth.config.leader_priority.is_some();
         let is_preferred = is_preferred(truth, now, to).unwrap_or(has_priorities);
         if !is_preferred && truth.at(from, Effect::StepDown) < now {
-            return Err(format!("member {from} hands leadership over to {to}"));
+            return Err(format!(
+                "member {from} hands leadership over to {to}, although no majority without it has \
+                 faster disks"
+            ));
         }
         truth.note(from, Cause::Handover, now);
         Ok(())

@@ -45,6 +45,7 @@ pub(super) struct Member {
     pub(super) roster: Arc<Roster>,
     pub(super) store_bytes: u64,
     pub(super) awaits_snapshot_since: Option<Time>,
+    watched_since: Option<Time>,
     pub(super) unfit_since: Option<Time>,
     pub(super) fenced_since: Option<Time>,
     pub(super) disk_alarm_since: Option<Time>,
@@ -184,6 +185,7 @@ impl Truth {
                     self.set(now, *member, cause, false);
                 }
             }
+            Observation::RowsLost { member } => self.set(now, *member, Cause::MissingData, true),
             Observation::Role { member, role } => self.follow_role(now, *member, *role),
             Observation::CommitIndex { member, index } => self.member(*member).committed = *index,
             Observation::ConfState { member, conf_state, .. } => {
@@ -264,8 +266,21 @@ impl Truth {
             ShellObservation::Admission(admission) if admission.refused_by.is_some() => {
                 self.note(admission.facts.member, Cause::ClientLimit, now);
             }
+            ShellObservation::Took(Sent { kind: MsgAppResp, from, .. }) => {
+                self.follow_acknowledgement(now, from);
+            }
             ShellObservation::FoundingAbandoned => self.leadership = (Role::default(), now),
             _ => {}
+        }
+    }
+
+    /// Only an acknowledgement tells the leader that a follower has got watchers.
+    fn follow_acknowledgement(&mut self, now: Time, id: MemberId) {
+        let Some(since) = self.members.get(&id).and_then(|it| it.watched_since) else { return };
+        let may_be_older =
+            now <= since.max(self.following(id, Effect::Delay)) + self.timers.lead_time;
+        if !may_be_older {
+            self.set(now, id, Cause::NoWatchers, false);
         }
     }
 
@@ -274,8 +289,9 @@ impl Truth {
         let priority = leader_priority.unwrap_or(0);
         *self.member(id) = Member { priority, rules_known, ..Member::default() };
         self.note(id, Cause::Down, now);
-        self.set(now, id, Cause::Down, false);
-        self.set(now, id, Cause::FullDisk, false);
+        for cause in [Cause::Down, Cause::FullDisk, Cause::MissingData] {
+            self.set(now, id, cause, false);
+        }
         self.set(now, id, Cause::Leaderless, true);
     }
 
@@ -337,7 +353,9 @@ impl Truth {
                 follow_since(&mut self.member(id).unfit_since, now, unfit.is_some());
                 self.set(now, id, Cause::Unfit, unfit.is_some());
             }
-            Note::NoSnapshot { .. } => self.follow_need(now, id, true),
+            Note::NoSnapshot { .. } | Note::DataLost { leader: None } => {
+                self.follow_need(now, id, true)
+            }
             Note::Fenced { .. } => self.set(now, id, Cause::Fenced, true),
             // An alarm may end before a view shows it.
             Note::Alarm { kind: "NOSPACE", .. } => self.note(id, Cause::SpaceAlarm, now),
@@ -359,17 +377,20 @@ impl Truth {
         (member.list, member.roster) = (facts.members.clone(), facts.roster.clone());
         follow_since(&mut member.fenced_since, now, facts.is_fenced);
         follow_since(&mut member.disk_alarm_since, now, has_disk_alarm);
+        follow_since(&mut member.watched_since, now, facts.watchers > 0);
         let conditions = [
             (Cause::Outdated, member.rules_known < rules),
             (Cause::RulesOfEtcd, facts.apply_rules == ApplyRules::Etcd),
             (Cause::Fenced, facts.is_fenced),
             (Cause::Learner, !facts.kind().votes() && !facts.roster.contains(facts.member)),
-            (Cause::NoWatchers, facts.watchers == 0),
             (Cause::SpaceAlarm, has_alarm(AlarmType::Nospace)),
             (Cause::CorruptAlarm, has_alarm(AlarmType::Corrupt)),
         ];
         for (cause, holds) in conditions {
             self.set(now, facts.member, cause, holds);
+        }
+        if facts.watchers == 0 {
+            self.set(now, facts.member, Cause::NoWatchers, true);
         }
     }
 }

@@ -18,15 +18,16 @@ use super::{Checkpoint, Leadership, Lease, Life};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeptTime {
     checkpoint_interval: Duration,
-    /// Whether an entry has room for all checkpoints that are due.
+    /// Whether an entry has room for all checkpoints that are due, and the leader for that entry.
     has_room: bool,
 }
 
 impl KeptTime {
     pub(super) fn of(config: &Config) -> Option<Self> {
+        let is_usual = |limit| config.tight_limits.bound(limit, usize::MAX) == usize::MAX;
         config.keeps_lease_time.then(|| Self {
             checkpoint_interval: config.lease_checkpoint_interval,
-            has_room: config.tight_limits.bound(TightLimit::Checkpoints, 1_000) == 1_000,
+            has_room: is_usual(TightLimit::Checkpoints) && is_usual(TightLimit::PendingRequests),
         })
     }
 }

@@ -165,6 +165,17 @@ fn entries_that_differ_or_stand_on_others_are_found() {
 }
 
 #[test]
+fn entries_follow_the_snapshot_of_their_batch() {
+    let (entries, snapshot) = (vec![entry(4, 4)], Some(metadata(3, 3, &[1, 2, 3])));
+    let replaced = vec![
+        persisting(A, 2, vec![entry(3, 3), entry(4, 4)]),
+        persisting(B, 2, vec![entry(3, 2)]),
+        Observation::Persisting { member: B, number: 3, hard_state: None, entries, snapshot },
+    ];
+    assert_eq!(right_then(replaced), "fine");
+}
+
+#[test]
 fn entries_handed_out_twice_or_with_a_gap_are_found() {
     assert_eq!(
         right_then(vec![committed(A, vec![entry(2, 2)])]),
