@@ -73,6 +73,8 @@ pub(super) struct Calm {
     pub(super) trials: LeadershipTrials,
     /// When a request could last get lost: before the quorum had a leader, or by a snapshot.
     pub(super) disturbed_at: u64,
+    /// When a member last changed its role.
+    pub(super) role_changed_at: u64,
     /// When a member last gave a batch to its store.
     pub(super) stored_at: u64,
     /// The size of all stores when the silence began.
@@ -142,6 +144,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         (time <= COMPACTION_WAIT_MAX).then_some(time)
     }
 
+    /// Whether a leader from this time may not know its followers yet. It does at its next tick.
+    fn is_leader_new(&self, since: u64) -> bool {
+        let tick = self.longest(self.leader_config().heartbeat_interval);
+        self.now() < since + self.response_time_max() + tick
+    }
+
     /// Whether the present stage lasts.
     pub(super) fn awaits_calm(&self) -> bool {
         let (now, config) = (self.now(), self.leader_config());
@@ -152,10 +160,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                     && self.is_leader_steady()
             }
             Stage::Moving | Stage::Calling(_) => true,
-            // With its next tick, the new leader knows its followers.
-            Stage::Moved(at) => {
-                now < at + self.response_time_max() + self.longest(config.heartbeat_interval)
-            }
+            Stage::Moved(at) => self.is_leader_new(at),
             Stage::Called(at) => {
                 let mut views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
                 self.compaction_time().is_some_and(|time| now < at + time)
@@ -201,6 +206,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             _ if is_busy || !self.is_leader_steady() || self.awaits_calm() => return false,
             _ if !self.clients.calls.is_empty() => {}
             Stage::Waiting if self.try_leadership() => {}
+            Stage::Waiting if self.is_leader_new(self.calm.role_changed_at) => {}
             Stage::Waiting => {
                 let (quorum, within) =
                     (&self.quorum(), Duration::from_nanos(self.response_time_max()));

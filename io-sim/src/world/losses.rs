@@ -26,6 +26,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::driver::{MILLISECOND, Phase, World};
 use super::factory::Factory;
+use super::node::Node;
 use super::observe::{Observation, Observer, Stop, Verdict};
 use super::plan::{Fault, Replacement, Setup};
 use super::read_fault::ReadFault;
@@ -258,6 +259,16 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn is_old_copy(&self, node: usize) -> bool {
         let loss = self.losses.get(&self.nodes[node].id());
         self.lacks_data(node) && matches!(loss, Some(Loss { what: Lost::NewestData { .. }, .. }))
+    }
+
+    /// Whether it was rolled back, and has no entry of the later leader that has refilled it. Only
+    /// such an entry shows to the member that it is complete.
+    pub(super) fn doubts_its_refill(&self, member: &Node<F>) -> bool {
+        let Some(Loss { what: Lost::NewestData { .. }, term, .. }) = self.losses.get(&member.id())
+        else {
+            return false;
+        };
+        member.disk.log.last_term() <= *term && *term < member.term
     }
 
     /// Machines that lack something they had, as a bit mask.

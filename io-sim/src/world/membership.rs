@@ -185,8 +185,10 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// peer may know that such a member has served, so it votes only after a snapshot.
     fn unsure_of_their_past(&self) -> u64 {
         let founders = LogIndex(self.plan.shape.nodes);
-        let is_unsure =
-            |it: &Node<F>| !it.host.files.is_first_log && it.disk.log.last() <= founders;
+        let is_unsure = |it: &Node<F>| {
+            !it.host.files.is_first_log && it.disk.log.last() <= founders
+                || self.doubts_its_refill(it)
+        };
         self.nodes.iter().enumerate().map(|(at, node)| u64::from(is_unsure(node)) << at).sum()
     }
 

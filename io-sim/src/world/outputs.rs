@@ -126,6 +126,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         let member = self.nodes[node].id();
         if let ToState::Role(role) = message {
             self.nodes[node].role = role;
+            if self.is_inside(node) {
+                self.calm.role_changed_at = self.now();
+            }
             self.note_role(node);
         } else if let ToState::Committed { entries } = &message {
             self.rest.note_committed(entries);

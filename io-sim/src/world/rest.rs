@@ -52,6 +52,8 @@ pub(super) struct Rest<F: Factory, O> {
     /// The kinds of the entries that were committed since the copy started.
     written: Option<BTreeSet<String>>,
     fresh: Option<Fresh<F, O>>,
+    /// The number of copies so far.
+    copies: usize,
 }
 
 /// The copy of a cluster.
@@ -59,6 +61,8 @@ struct Fresh<F: Factory, O> {
     world: Box<World<F, O>>,
     /// The last entry that both clusters have.
     index: u64,
+    /// The original's leader at that time.
+    leader: Option<usize>,
     led_since: Option<u64>,
 }
 
@@ -74,6 +78,7 @@ impl<F: Factory, O> Default for Rest<F, O> {
             check_at: 0,
             written: None,
             fresh: None,
+            copies: 0,
         }
     }
 }
@@ -156,7 +161,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.check_duties().map_err(|what| format!("nobody calls, but {what}"))?;
         self.note(None, || String::from("! a fresh copy starts"));
         let index = self.inside().map(|node| self.nodes[node].applied.0.get()).max().unwrap_or(0);
-        self.rest.fresh = Some(Fresh { world: self.fresh_copy().into(), index, led_since: None });
+        let (world, leader) = (self.fresh_copy().into(), self.leader());
+        self.rest.fresh = Some(Fresh { world, index, leader, led_since: None });
+        self.rest.copies += 1;
         (self.rest.quiet_since, self.rest.written) = (now, Some(BTreeSet::new()));
         Ok(())
     }
@@ -175,10 +182,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         let compared = self.compare_with(&mut fresh);
         match compared {
-            Ok(()) => self.end_rest("rest-compared"),
+            Ok(word) => self.end_rest(word),
+            // A member with a higher priority has taken over, so the copy was made too early.
+            Err(_) if self.leader() != fresh.leader && self.rest.copies < self.nodes.len() => {}
             Err(_) => self.rest.fresh = Some(fresh),
         }
-        compared
+        compared.map(drop)
     }
 
     /// The time in which a new leader has begun all work that it finds.
@@ -186,7 +195,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.longest(REPORTED_WITHIN + self.autopilot_delay())
     }
 
-    fn compare_with(&mut self, fresh: &mut Fresh<F, O>) -> Result<(), String> {
+    /// Returns the word by which a report counts the result.
+    fn compare_with(&mut self, fresh: &mut Fresh<F, O>) -> Result<&'static str, String> {
         let copy = &mut fresh.world;
         copy.check_duties().map_err(|what| format!("in a fresh copy of the cluster, {what}"))?;
         self.check_duties().map_err(|what| format!("nobody calls, but {what}"))?;
@@ -194,8 +204,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         let lacks_limits = |node: usize| !self.nodes[node].config.knows_limits;
         let leaders_differ = self.leader().map(lacks_limits) != copy.leader().map(lacks_limits);
         if leaders_differ && self.setup.iter().any(Setup::changes_limits) {
-            return Ok(());
+            return Ok("rest-skipped");
         }
-        self.inventory(fresh.index).compare(&copy.inventory(fresh.index))
+        self.inventory(fresh.index).compare(&copy.inventory(fresh.index))?;
+        Ok("rest-compared")
     }
 }

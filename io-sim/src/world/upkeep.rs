@@ -95,7 +95,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Whether the manual tells the operator to disarm an alarm. The leader ends the alarm of full
     /// disks, which has the cluster's ID. A member ends its own alarm CORRUPT after its repair,
-    /// unless it crashes in between or is removed.
+    /// unless it crashes in between or is removed. Digests without a majority raise it for ID 0.
     pub(super) fn needs_operator(&self, alarm: &pb::AlarmMember) -> bool {
         if alarm.alarm() != pb::AlarmType::Corrupt {
             return alarm.member_id != self.cluster.get();
@@ -108,6 +108,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         };
         let member = MemberId(alarm.member_id);
         self.clients.alarmed.contains(&alarm.member_id)
+            || member == MemberId(0) && !self.altered_in.is_empty()
             || self.member_list.removed.contains(&member)
             || self.machine_of(member).is_some_and(has_forgotten_repair)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use quorate_core::ids::LogIndex;
+use quorate_core::ids::{LogIndex, Term};
 use quorate_core::output::Persist;
 use quorate_core::storage::{Entry, EntryKind, HardState, LogContents, SnapshotMetadata};
 
@@ -140,6 +140,11 @@ impl Log {
         });
         let durable = self.durable.entries.back().map_or(self.durable.begin(), |last| last.index);
         written.max().unwrap_or_default().max(durable)
+    }
+
+    /// The term of the last durable entry.
+    pub(crate) fn last_term(&self) -> Term {
+        self.durable.entries.back().map_or_else(|| self.beginning().term, |last| last.term)
     }
 
     /// The position at which the log begins.

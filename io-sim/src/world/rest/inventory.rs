@@ -81,7 +81,9 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// `index` is the entry after which the copy was made.
     pub(super) fn inventory(&self, index: u64) -> Inventory {
         let (mut texts, mut rows) = (BTreeMap::new(), BTreeMap::new());
-        texts.insert("the bucket".into(), self.backups.describe_bucket(index));
+        // Only the members that have met etcd give up their digest, by which segments are joined.
+        let whole_after = if self.etcd.has_joined { u64::MAX } else { index };
+        texts.insert("the bucket".into(), self.backups.describe_bucket(whole_after));
         // A compaction that the run does not wait for may come in one cluster only.
         let has_final_history = self.revisions_kept().is_some();
         let written = self.rest.written.iter().flatten();
