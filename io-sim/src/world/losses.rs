@@ -263,7 +263,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Whether it was rolled back, and has no entry of the later leader that has refilled it. Only
     /// such an entry shows to the member that it is complete.
-    pub(super) fn doubts_its_refill(&self, member: &Node<F>) -> bool {
+    pub(super) fn is_unsure_of_refill(&self, member: &Node<F>) -> bool {
         let Some(Loss { what: Lost::NewestData { .. }, term, .. }) = self.losses.get(&member.id())
         else {
             return false;

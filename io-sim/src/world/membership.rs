@@ -187,7 +187,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let founders = LogIndex(self.plan.shape.nodes);
         let is_unsure = |it: &Node<F>| {
             !it.host.files.is_first_log && it.disk.log.last() <= founders
-                || self.doubts_its_refill(it)
+                || self.is_unsure_of_refill(it)
         };
         self.nodes.iter().enumerate().map(|(at, node)| u64::from(is_unsure(node)) << at).sum()
     }

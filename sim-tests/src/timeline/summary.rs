@@ -307,7 +307,9 @@ fn choose(
     subjects: &BTreeSet<Subject>,
     failure: &Failure,
 ) -> Vec<Event> {
-    let (oracle, times) = (failure.oracle, times_in(failure.objection(), target.end() / 1_000));
+    // The times of causes that do not count would crowd out the faults.
+    let claim = failure.objection().split("(these do not excuse").next().unwrap_or_default();
+    let (oracle, times) = (failure.oracle, times_in(claim, target.end() / 1_000));
     let is_named = |at: u64| times.iter().any(|time| time.abs_diff(at / 1_000) <= 1);
     let named = |event: &Event| {
         let is_dated = is_named(event.at) || is_named(event.end());
@@ -388,7 +390,6 @@ const fn weight(subject: Subject) -> usize {
 fn importance(kind: Kind, oracle: &str) -> usize {
     match kind {
         Kind::Auth if oracle == "auth" => 400,
-        Kind::Fault if oracle == "cause" => 1_000,
         Kind::Fault => 350,
         Kind::Membership => 300,
         Kind::Member => 200,

@@ -146,6 +146,14 @@ fn event_at_a_time_that_the_objection_names_is_told() {
     assert_eq!(words(&summary)[0], "resumes");
 }
 
+#[test]
+fn event_at_the_time_of_a_cause_that_does_not_count_is_left_out() {
+    let mut events = later_faults();
+    events.insert(0, event(2, Kind::Minor, &[], "resumes"));
+    let summary = summary(events, "cause", "it waits (these do not excuse it: pause at 2.000 s)");
+    assert_ne!(words(&summary)[0], "resumes");
+}
+
 /// More faults than a summary has room for.
 fn later_faults() -> Vec<Event> {
     (10..29).map(|at| event(at, Kind::Fault, &[], &at.to_string())).collect()
