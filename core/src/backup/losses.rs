@@ -94,7 +94,7 @@ fn missing(catalog: &Catalog, gap: &Range<u64>) -> Vec<Range<u64>> {
 fn last_uploads(catalog: &Catalog, heartbeat: &Heartbeat, end: u64) -> Range<u64> {
     let (objects, from) = (&catalog.objects, heartbeat.last.position.index);
     let later = &objects[objects.partition_point(|object| object.name.index() <= from)..];
-    // The parts of a base do not wait for earlier segments.
+    // After a gap, the parts of a base do not wait for earlier segments.
     let segments = later.iter().map(|object| object.name).filter(|name| name.after().is_some());
     let close = segments.take_while(|name| {
         let passed_ms = name.last.time_ms.wrapping_sub(heartbeat.last.time_ms);

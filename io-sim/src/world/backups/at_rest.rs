@@ -110,17 +110,16 @@ impl Folder {
     fn looks_like_loss(&self, heartbeats: &[Heartbeat]) -> bool {
         let names = || self.catalog.objects.iter().map(|object| object.name);
         let segments = || names().filter_map(|name| Some((name.after()?.index, name.index())));
-        let is_missing = |index| !segments().any(|(_, last)| last == index);
-        let after_holes = segments().filter(|(after, _)| is_missing(*after)).map(|(_, last)| last);
-        let unvouched = |index: u64| {
-            let mut pairs = heartbeats.windows(2);
-            pairs.find(|pair| pair[0].last.position.index < index && index < pair[1].name.index)
+        let is_missing = |index| !segments().any(|(after, last)| after < index && index <= last);
+        let has_hole = |pair: &&[Heartbeat]| {
+            let stored = segments().map(|(_, last)| last).filter(|last| *last < pair[1].name.index);
+            (pair[0].last.position.index + 1..stored.max().unwrap_or(0)).any(is_missing)
         };
         let has_one_leader = |pair: &[Heartbeat]| {
             let terms = pair[0].name.term + 1..pair[1].name.term;
             !self.heartbeats.iter().any(|(probe, _)| terms.contains(&probe.term))
         };
-        after_holes.filter_map(unvouched).any(has_one_leader)
+        heartbeats.windows(2).filter(has_hole).any(has_one_leader)
     }
 
     /// A base is replaced if the changes since are larger, or if it was stored before `aged_ms`.
