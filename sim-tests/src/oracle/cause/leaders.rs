@@ -225,7 +225,9 @@ impl Leaders {
             self.voter(id).followed.term == role.term && truth.term_of(id) == role.term;
         let on_link = truth.excuses.until(Place::link(id, leader), Effect::Candidacy);
         // Another member may tell it of its removal before the leader's replica knows.
-        let is_unlisted = |other: &Member| other.list.iter().all(|member| member.id != id.get());
+        let is_unlisted = |other: &Member| {
+            !other.list.is_empty() && other.list.iter().all(|member| member.id != id.get())
+        };
         let is_removed = self.voter(id).is_asked_to_go && truth.members.values().any(is_unlisted);
         let is_excused = !is_follower
             || is_removed
