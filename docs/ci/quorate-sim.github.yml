@@ -30,9 +30,9 @@ jobs:
       - run: cargo build --profile ci -p quorate-sim-tests --bin quorate-sim
       - name: Run
         run: |
-          set -o pipefail
-          target/ci/quorate-sim run --repeat-every 10 --start "$START" --shard ${{ matrix.shard }}/8 \
-            --minutes "$MINUTES" --jobs 2 | (trap '' INT TERM; tee run.txt)
+          # A cancelled job signals only the step's first process, so the simulator replaces the shell.
+          exec target/ci/quorate-sim run --repeat-every 10 --start "$START" --shard ${{ matrix.shard }}/8 \
+            --minutes "$MINUTES" --jobs 2 > >(trap '' INT TERM; tee run.txt)
       - name: Tell
         if: always()
         run: |

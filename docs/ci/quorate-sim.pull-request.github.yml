@@ -19,13 +19,13 @@ jobs:
       - run: cargo build --locked --profile ci -p quorate-sim-tests --bin quorate-sim
       - name: Run
         run: |
-          set -o pipefail
           mkdir -p failure .github
           touch .github/known-failures.txt
           # Every pull request has its own seeds, and keeps them when it is pushed again.
-          target/ci/quorate-sim run --repeat-every 10 --start "${{ github.event.number }}000000" --minutes 10 \
+          # A cancelled job signals only the step's first process, so the simulator replaces the shell.
+          exec target/ci/quorate-sim run --repeat-every 10 --start "${{ github.event.number }}000000" --minutes 10 \
             --jobs "$(nproc)" --keep-going --known .github/known-failures.txt \
-            --junit failure/result.xml --json failure/result.json | (trap '' INT TERM; tee run.txt)
+            --junit failure/result.xml --json failure/result.json > >(trap '' INT TERM; tee run.txt)
       - name: Tell
         if: always()
         run: |
@@ -40,7 +40,7 @@ jobs:
             target/ci/quorate-sim show --schedule "$schedule" --write "${schedule%.schedule}.html" || true
           done
       - uses: actions/upload-artifact@v4
-        if: failure()
+        if: failure() || cancelled()
         with:
           name: failure
           path: failure/

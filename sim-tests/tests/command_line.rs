@@ -91,13 +91,15 @@ fn signal_ends_a_run_with_its_report_and_without_success() {
 }
 
 #[test]
-fn examples_for_ci_have_valid_flags() {
+fn examples_for_ci_have_valid_flags_and_get_signals() {
     let (folder, mut examples) = (folder("examples"), 0);
     fs::create_dir_all(folder.join("failure")).unwrap();
     for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/ci")).unwrap() {
         let text = fs::read_to_string(file.unwrap().path()).unwrap().replace("\\\n", " ");
-        for (_, flags) in text.lines().filter_map(|line| line.split_once("quorate-sim run ")) {
-            let flags = flags.split('|').next().unwrap().split("--").skip(1);
+        for (start, flags) in text.lines().filter_map(|line| line.split_once("quorate-sim run ")) {
+            let gets_signals = start.contains("exec ") && !flags.contains('|');
+            assert!(gets_signals, "a shell would keep signals from the run with {flags}");
+            let flags = flags.split('>').next().unwrap().split("--").skip(1);
             // Variables get a value of their kind, and no seed is selected.
             let flags = flags.map(|flag| match flag.split_once(' ').unwrap_or((flag, "")) {
                 ("seeds" | "minutes", _) => "--seeds 0".into(),
