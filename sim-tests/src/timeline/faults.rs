@@ -20,7 +20,36 @@ pub(super) fn bars(plan: &Plan, end: u64) -> Vec<Bar> {
 
 /// Duration of a fault in nanoseconds.
 fn rest_of(fault: &Fault) -> u64 {
-    fault.fields().into_iter().find(|(name, _)| *name == "rest").map_or(0, |(_, rest)| rest)
+    field(fault, "rest").unwrap_or(0)
+}
+
+fn field(fault: &Fault, wanted: &str) -> Option<u64> {
+    fault.fields().into_iter().find(|(name, _)| *name == wanted).map(|(_, value)| value)
+}
+
+/// Whether two faults are one that strikes two machines at the same time.
+pub(super) fn are_shared(one: &TimedFault, other: &TimedFault) -> bool {
+    let mut fields = one.fault.fields().into_iter().zip(other.fault.fields());
+    one.at == other.at
+        && one.fault.word() == other.fault.word()
+        && one.fault != other.fault
+        && fields.all(|((name, value), (_, other_value))| name == "node" || value == other_value)
+}
+
+/// One sentence for a fault and those that [are shared](are_shared) with it.
+pub(super) fn shared_sentence(shared: &[TimedFault], noun: &str, shape: &Shape) -> String {
+    let first = sentence(&shared[0].fault, noun, shape);
+    if shared.len() == 1 {
+        return first;
+    }
+    let nodes = shared.iter().filter_map(|timed| field(&timed.fault, "node"));
+    let numbers = Vec::from_iter(nodes.map(|node| (node % machines(shape) + 1).to_string()));
+    let all = format!("each of {}s {}", noun.trim_end(), numbers.join(","));
+    first.replacen(&format!("{noun}{}", numbers[0]), &all, 1)
+}
+
+fn machines(shape: &Shape) -> u64 {
+    (shape.nodes + shape.spares).max(1)
 }
 
 /// Whether members show the fault by themselves, as they stop, start or pause.
@@ -37,7 +66,7 @@ pub(super) const fn is_observed(fault: &Fault) -> bool {
 
 /// The fault as a sentence. Members are the noun and a number from 1.
 pub(super) fn sentence(fault: &Fault, noun: &str, shape: &Shape) -> String {
-    let machines = (shape.nodes + shape.spares).max(1);
+    let machines = machines(shape);
     let member = |node: u64| format!("{noun}{}", node % machines + 1);
     let members = |mask: u64| {
         let set = (0..machines.min(64)).filter(|bit| mask >> bit & 1 == 1);

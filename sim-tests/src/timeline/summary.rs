@@ -234,10 +234,13 @@ pub(super) fn all_events(plan: Option<&Plan>, log: &EventLog, until: u64) -> Vec
     let Some(plan) = plan else { return observed.collect() };
     let noun = if plan.member_changes.is_empty() { "member " } else { "machine " };
     let timed = plan.faults.iter().filter(|it| it.at <= until && !faults::is_observed(&it.fault));
-    let timed = timed.map(|timed_fault| {
-        let what = faults::sentence(&timed_fault.fault, noun, &plan.shape);
-        let subjects = named_in(&what).into_iter().filter(|it| it.member().is_some()).collect();
-        let at = timed_fault.at / 1_000;
+    let timed = Vec::from_iter(timed.copied());
+    // A summary with only some parts of a shared fault would show the other members as sound.
+    let timed = timed.chunk_by(faults::are_shared).map(|shared| {
+        let sentences = shared.iter().map(|part| faults::sentence(&part.fault, noun, &plan.shape));
+        let named = sentences.flat_map(|sentence| named_in(&sentence));
+        let subjects = named.filter(|subject| subject.member().is_some()).collect();
+        let (at, what) = (shared[0].at / 1_000, faults::shared_sentence(shared, noun, &plan.shape));
         Event { subjects, ..Event::new(at, Kind::Fault, TIMED_FAULT.to_owned(), what) }
     });
     let mut events: Vec<_> = observed.chain(timed).collect();

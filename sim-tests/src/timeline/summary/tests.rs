@@ -3,6 +3,8 @@
 use prost::Message as _;
 use quorate_core::ids::{LogIndex, MemberId};
 use quorate_core::storage::{Entry, EntryKind};
+use quorate_io_sim::world::Schedule;
+use quorate_io_sim::world::plan::{Fault, TimedFault};
 use quorate_proto::etcdserverpb::{self as pb, request_op, response_op};
 use quorate_proto::raftpb::ConfChange;
 
@@ -152,6 +154,27 @@ fn event_at_the_time_of_a_cause_that_does_not_count_is_left_out() {
     events.insert(0, event(2, Kind::Minor, &[], "resumes"));
     let summary = summary(events, "cause", "it waits (these do not excuse it: pause at 2.000 s)");
     assert_ne!(words(&summary)[0], "resumes");
+}
+
+#[test]
+fn fault_that_strikes_several_members_together_is_one_event() {
+    let mut plan = Schedule::draw(0, None, None).plan;
+    plan.shape.nodes = 5;
+    plan.member_changes.clear();
+    let stall = |at, node, ms: u64| TimedFault {
+        at,
+        fault: Fault::StallDisk { node, rest: ms * 1_000_000 },
+    };
+    plan.faults = (0..4).map(|node| stall(1_000, node, 700)).collect();
+    plan.faults.extend([stall(1_000, 4, 300), stall(2_000, 0, 300)]);
+    let events = all_events(Some(&plan), &EventLog::default(), u64::MAX);
+    let expected = [
+        "the disk of each of members 1,2,3,4 completes nothing for 700 ms",
+        "the disk of member 5 completes nothing for 300 ms",
+        "the disk of member 1 completes nothing for 300 ms",
+    ];
+    assert_eq!(Vec::from_iter(events.iter().map(|event| event.what.as_str())), expected);
+    assert_eq!(events[0].subjects, BTreeSet::from([1, 2, 3, 4].map(Subject::Member)));
 }
 
 /// More faults than a summary has room for.
