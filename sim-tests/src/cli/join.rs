@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Mutex;
 
 use clap::Args;
+use quorate_io_sim::world::Schedule;
 use quorate_sim_tests::failure::Found;
 use quorate_sim_tests::join;
 
@@ -30,6 +31,7 @@ const STEPS_SEEDS: u64 = 100;
 pub(super) struct JoinArgs {
     /// Run only this one of the seeds with --join, counted from 0, and print its faults and the
     /// log lines of all machines.
+    #[arg(value_name = "NUMBER")]
     seed: Option<u64>,
     /// Number of seeds to run.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..))]
@@ -50,14 +52,14 @@ pub(super) fn run(args: &JoinArgs) -> io::Result<Found> {
         } else if (seed + 1).is_multiple_of(PROGRESS_SEEDS) {
             say(&format!("{} seeds", seed + 1));
         }
-        for (what, count) in outcome.counts {
+        for (what, count) in outcome.counts.into_iter().chain([("seeds", 1)]) {
             *lock(&counts).entry(what).or_default() += count;
         }
         outcome.failure.map(|failure| lock(&failures).insert(seed, failure)).is_some()
             || signals::received().is_some()
     });
     lock(&counts).iter().for_each(|(what, count)| say(&format!("{count:>7}  {what}")));
-    let Some((_, failure)) = lock(&failures).pop_first() else {
+    let Some((number, failure)) = lock(&failures).pop_first() else {
         if let Some(signal) = signals::received() {
             say(&format!("{signal} has ended the run early; nothing has failed so far"));
             return Ok(Found::Nothing);
@@ -67,10 +69,16 @@ pub(super) fn run(args: &JoinArgs) -> io::Result<Found> {
             say(&format!("no seed has reached the step {step}, so nothing has checked it"));
             return Ok(Found::Stuck);
         }
+        if let Some(number) = args.seed {
+            let seed = Schedule::seed_with_join(number);
+            say(&format!("number {number} of the seeds with --join is seed {seed}"));
+        }
         say("nothing failed");
         return Ok(Found::Nothing);
     };
-    let seed = failure.seed;
-    say(&format!("seed {seed}: {}\n{} replay {seed}", failure.text, invocation::program()));
+    let (seed, program) = (failure.seed, invocation::program());
+    say(&format!("seed {seed}: {}", failure.text));
+    say(&format!("see what led to it:  {program} replay {seed}"));
+    say(&format!("read the log lines:  {program} join {number}"));
     Ok(failure.found)
 }
