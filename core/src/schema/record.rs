@@ -7,8 +7,8 @@ pub use crate::renamed::in_schema_record::*;
 use alloc::format;
 
 use bytes::Bytes;
-use prost::Message;
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, int64, skip_field};
+use prost::{Message, length_delimiter_len};
 use quorate_proto::mvccpb::KeyValue;
 
 use super::RowKey;
@@ -17,13 +17,20 @@ use crate::error::StorageFault;
 
 /// The field `key`.
 const KEY: u32 = 1;
+/// The field `lease`.
+const LEASE: u32 = 6;
 
 /// Encodes the record of a put; returns `kv` too, as slices of the record, so that a key or value
 /// that is kept holds only the record in memory, not the request's whole buffer.
 pub fn encode_put(kv: KeyValue) -> (Bytes, KeyValue) {
     let record = Bytes::from(kv.encode_to_vec());
-    let kv = load(&record).unwrap_or(kv);
-    (record, kv)
+    // The key is the first field, and only the lease follows the value. Empty fields are left out.
+    let key_start = if kv.key.is_empty() { 0 } else { 1 + length_delimiter_len(kv.key.len()) };
+    let lease_bytes = if kv.lease == 0 { 0 } else { int64::encoded_len(LEASE, &kv.lease) };
+    let value_end = record.len() - lease_bytes;
+    let key = record.slice(key_start..key_start + kv.key.len());
+    let value = record.slice(value_end - kv.value.len()..value_end);
+    (record, KeyValue { key, value, ..kv })
 }
 
 /// The record of a deletion: nothing but the key.
@@ -70,7 +77,7 @@ pub fn load_key_metadata(row: RowKey, record: &[u8]) -> Result<KeyMetadata<'_>, 
             }
             2 => &mut key_metadata.create_revision,
             4 => &mut key_metadata.version,
-            6 => &mut key_metadata.lease,
+            LEASE => &mut key_metadata.lease,
             _ => {
                 skip_field(wire_type, field, &mut rest, DecodeContext::default())
                     .map_err(undecodable)?;
@@ -105,6 +112,20 @@ mod tests {
         assert_eq!(load(&record), Ok(kv.clone()));
         assert_eq!(again, kv);
         assert_eq!(again.value.as_ptr(), record[13..].as_ptr());
+    }
+
+    #[test]
+    fn slices_are_right_for_each_width_of_lengths_and_leases() {
+        let texts = |byte| [0, 1, 127, 128, 20_000].map(|len| Bytes::from(alloc::vec![byte; len]));
+        for key in texts(b'k') {
+            for value in texts(b'v') {
+                for lease in [0, 1, 128, i64::MAX, -1] {
+                    let (key, value) = (key.clone(), value.clone());
+                    let kv = KeyValue { key, value, lease, version: 3, ..KeyValue::default() };
+                    assert_eq!(encode_put(kv.clone()).1, kv);
+                }
+            }
+        }
     }
 
     #[test]
