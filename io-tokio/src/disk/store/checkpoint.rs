@@ -62,15 +62,15 @@ impl Checkpoints {
         let mut writes = Vec::new();
         for table in Table::ALL {
             for (key, value) in pending.scan(table, &[], &[]) {
-                let packed = (table == Table::Key).then(|| PackedKey::of(&key)).flatten();
-                if let (Some(new), Some(value)) = (packed.filter(|_| packed > self.last), &value) {
+                let packed = (table == Table::Key).then(|| PackedKey::of(key)).flatten();
+                if let (Some(new), Some(value)) = (packed.filter(|_| packed > self.last), value) {
                     self.last = Some(new);
                     if uses_segments {
                         self.writer.push(new, value)?;
                         continue;
                     }
                 }
-                writes.push(Write { table, key, value });
+                writes.push(Write { table, key: key.clone(), value: value.cloned() });
             }
         }
         let appended = self.writer.sync()?;

@@ -1,45 +1,54 @@
 //! The rows that were written since the last checkpoint, in memory.
 //!
-//! Several versions of a row can exist, so that snapshots stay as they are while writes go on. A
-//! checkpoint writes the newest ones to the disk, and a new `Pending` takes the place of this one.
+//! Nearly all rows are new records, whose keys ascend. So those of a batch stay together as a
+//! sorted run, and only the other rows are entered one by one. A checkpoint writes all rows to the
+//! disk, and a new `Pending` takes the place of this one.
+//!
+//! Invariant: if a key is in a run and among the other rows, the other row is newer.
 
-use std::cmp::Reverse;
-use std::ops::Bound;
-use std::sync::Arc;
+use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
-use crossbeam_skiplist::SkipMap;
 use quorate_core::storage::{Table, Write};
+use rpds::RedBlackTreeMapSync;
 
 /// Estimated memory for a row besides its key and value.
 const ROW_BYTES: usize = 100;
 
-/// A version of a row. Versions of the same row sort from the newest to the oldest.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Version {
-    table: Table,
-    key: Bytes,
-    number: Reverse<u64>,
-}
-
 /// The written rows. A clone is a snapshot: it does not see later writes.
 #[derive(Clone, Default)]
 pub(super) struct Pending {
-    /// Versions by row; `None` marks a removed row.
-    rows: Arc<SkipMap<Version, Option<Bytes>>>,
-    /// Number of the newest version that this snapshot sees.
-    number: u64,
+    /// Runs of ascending rows of the table `key`, by their last keys.
+    runs: RedBlackTreeMapSync<Bytes, Box<[(Bytes, Bytes)]>>,
+    /// `None` marks a removed row.
+    others: RedBlackTreeMapSync<(Table, Bytes), Option<Bytes>>,
+    /// The greatest key that was written to the table `key`.
+    last_key: Bytes,
     bytes: u64,
 }
 
 impl Pending {
     /// Adds a batch. If it writes a row several times, the last write counts.
     pub(super) fn add(&mut self, writes: Vec<Write>) {
+        let mut run: Vec<(Bytes, Bytes)> = Vec::new();
         for Write { table, key, value } in writes {
-            self.number += 1;
-            let bytes = key.len() + value.as_ref().map_or(0, Bytes::len) + ROW_BYTES;
-            self.bytes += bytes as u64;
-            self.rows.insert(Version { table, key, number: Reverse(self.number) }, value);
+            self.bytes += (key.len() + value.as_ref().map_or(0, Bytes::len) + ROW_BYTES) as u64;
+            let is_last = table == Table::Key
+                && key > self.last_key
+                && run.last().is_none_or(|(last, _)| key > last);
+            match value {
+                Some(value) if is_last => run.push((key, value)),
+                value => {
+                    if is_last {
+                        self.last_key = key.clone();
+                    }
+                    self.others.insert_mut((table, key), value);
+                }
+            }
+        }
+        if let Some((last, _)) = run.last() {
+            self.last_key = last.max(&self.last_key).clone();
+            self.runs.insert_mut(last.clone(), run.into());
         }
     }
 
@@ -49,7 +58,7 @@ impl Pending {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.number == 0
+        self.bytes == 0
     }
 
     /// Returns a written row: `Some(None)` if it was removed, `None` if it was not written.
@@ -57,38 +66,43 @@ impl Pending {
         if self.is_empty() {
             return None;
         }
-        let from =
-            Version { table, key: Bytes::copy_from_slice(key), number: Reverse(self.number) };
-        let found = self.rows.lower_bound(Bound::Included(&from))?;
-        let is_same = found.key().table == table && found.key().key == key;
-        is_same.then(|| found.value().clone())
+        if let Some(value) = self.others.get(&(table, Bytes::copy_from_slice(key))) {
+            return Some(value.clone());
+        }
+        let (found, value) = self.runs_from(table, key).next()?;
+        (found == key).then(|| Some(value.clone()))
     }
 
-    /// The newest versions of the written rows of a table, in key order, with keys in
-    /// `from..until` (`until` empty: to the table's end).
-    pub(super) fn scan(
-        &self,
+    /// The written rows of a table, in key order, with keys in `from..until` (`until` empty: to the
+    /// table's end).
+    pub(super) fn scan<'a>(
+        &'a self,
         table: Table,
-        from: &[u8],
-        until: &[u8],
-    ) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + use<> {
-        let first = Version { table, key: Bytes::copy_from_slice(from), number: Reverse(u64::MAX) };
-        let (number, rows, until) = (self.number, Arc::clone(&self.rows), until.to_vec());
-        let (mut at, mut last) = (Bound::Included(first), None::<Bytes>);
-        std::iter::from_fn(move || {
-            loop {
-                let found = rows.lower_bound(at.as_ref())?;
-                let version = found.key();
-                if version.table != table || (!until.is_empty() && *version.key >= *until) {
-                    return None;
-                }
-                at = Bound::Excluded(version.clone());
-                if version.number.0 <= number && last.as_ref() != Some(&version.key) {
-                    last = Some(version.key.clone());
-                    return Some((version.key.clone(), found.value().clone()));
-                }
+        from: &'a [u8],
+        until: &'a [u8],
+    ) -> impl Iterator<Item = (&'a Bytes, Option<&'a Bytes>)> {
+        let mut runs = self.runs_from(table, from).peekable();
+        let others = self.others.range((table, Bytes::copy_from_slice(from))..);
+        let mut others = others.take_while(move |((at, _), _)| *at == table).peekable();
+        let merged = std::iter::from_fn(move || {
+            let other = others.peek().map(|((_, key), _)| key);
+            if let Some((key, value)) = runs.next_if(|(key, _)| other.is_none_or(|it| key < it)) {
+                return Some((key, Some(value)));
             }
-        })
+            runs.next_if(|(replaced, _)| Some(replaced) == other);
+            others.next().map(|((_, key), value)| (key, value.as_ref()))
+        });
+        merged.take_while(move |(key, _)| until.is_empty() || *key < until)
+    }
+
+    fn runs_from<'a>(
+        &'a self,
+        table: Table,
+        from: &'a [u8],
+    ) -> impl Iterator<Item = &'a (Bytes, Bytes)> {
+        let runs = self.runs.range::<[u8], _>((Included(from), Unbounded));
+        runs.take_while(move |_| table == Table::Key)
+            .flat_map(move |(_, run)| &run[run.partition_point(|(key, _)| key < from)..])
     }
 }
 
@@ -102,8 +116,8 @@ mod tests {
 
     fn show(pending: &Pending, table: Table, from: &str, until: &str) -> String {
         let rows = pending.scan(table, from.as_bytes(), until.as_bytes());
-        let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
-        let row = |(key, value): (Bytes, Option<Bytes>)| {
+        let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).unwrap();
+        let row = |(key, value): (&Bytes, Option<&Bytes>)| {
             format!("{}={}", text(key), value.map_or_else(|| "-".into(), text))
         };
         rows.map(row).collect::<Vec<_>>().join(" ")
@@ -136,5 +150,30 @@ mod tests {
         assert_eq!(before.get(Table::Key, b"c"), None);
         assert_eq!(empty.get(Table::Key, b"a"), None);
         assert_eq!(pending.get(Table::Meta, b"a"), None);
+    }
+
+    #[test]
+    fn every_order_of_writes_reads_like_a_map() {
+        let (keys, values) = (["a", "b", "c"], ["0", "1", "2", "3"]);
+        // Each of four writes has a key, may be a removal, and may end its batch.
+        for choices in 0..12_usize.pow(4) {
+            let (mut pending, mut batch) = (Pending::default(), Vec::new());
+            let mut model = std::collections::BTreeMap::new();
+            for (step, value) in (0..).zip(values) {
+                let choice = choices / 12_usize.pow(step) % 12;
+                let row = write(Table::Key, keys[choice / 4], (choice & 1 == 0).then_some(value));
+                model.insert(row.key.clone(), row.value.clone());
+                batch.push(row);
+                if choice & 2 == 0 {
+                    pending.add(std::mem::take(&mut batch));
+                }
+            }
+            pending.add(batch);
+            for key in keys.map(Bytes::from) {
+                assert_eq!(pending.get(Table::Key, &key).as_ref(), model.get(&key), "{choices}");
+                let expected = model.range(key.clone()..).map(|(key, value)| (key, value.as_ref()));
+                assert!(pending.scan(Table::Key, &key, &[]).eq(expected), "{choices}");
+            }
+        }
     }
 }

@@ -137,6 +137,7 @@ impl StateRead for StoreSnapshot {
             return self.scan_stored(table, from, until, visit);
         }
         let written = self.pending.scan(table, from, until);
+        let written = written.map(|(key, value)| (key.clone(), value.cloned()));
         scan_changed(written, visit, |visit| self.scan_stored(table, from, until, visit))
     }
 
