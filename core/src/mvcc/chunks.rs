@@ -305,6 +305,11 @@ impl<C: Chunk> Chunks<C> {
             return Ok(false);
         };
         if let Some(all) = self.chunk.fields() {
+            // Growing step by step would copy a chunk once more.
+            if all.capacity() - all.len() < fields.len() {
+                let full = self.bytes_aim.saturating_mul(2).min(CHUNK_STEP_BYTES_MAX);
+                all.reserve(full.saturating_sub(all.len()) + fields.len());
+            }
             all.extend_from_slice(&fields);
         }
         self.chunk_keys += named.keys;

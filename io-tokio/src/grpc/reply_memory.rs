@@ -284,8 +284,10 @@ impl Pieces {
         self.bytes
     }
 
-    pub(super) fn push(&mut self, part: Vec<u8>) {
+    pub(super) fn push(&mut self, mut part: Vec<u8>) {
         if !part.is_empty() {
+            // Only its length counts against the limit.
+            part.shrink_to(2 * part.len());
             self.bytes += part.len();
             self.pieces.push_back(part.into());
         }

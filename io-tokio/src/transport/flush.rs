@@ -158,7 +158,7 @@ impl<T: AsyncWrite + Unpin> Outbox<T> {
         ready!(Pin::new(&mut self.io).poll_flush(cx))?;
         self.is_blocked = false;
         self.has_yielded = false;
-        if self.out.capacity() > BUFFER_BYTES_KEPT {
+        if self.out.try_reclaim(BUFFER_BYTES_KEPT + 1) {
             self.out = BytesMut::new();
         }
         Poll::Ready(Ok(()))
@@ -211,12 +211,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for DeferredIo<T> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut outbox = self.0.lock();
-        let room = ready!(outbox.poll_room(cx))?;
-        let taken = bytes.len().min(room);
-        outbox.out.extend_from_slice(&bytes[..taken]);
-        outbox.traffic.sent.add(taken as u64);
-        Poll::Ready(Ok(taken))
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -229,6 +224,10 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for DeferredIo<T> {
         let mut total = 0;
         for slice in slices {
             let taken = slice.len().min(room);
+            // Growing step by step would copy a large response once more.
+            if outbox.out.len() + taken > BUFFER_BYTES_KEPT {
+                outbox.out.reserve(room);
+            }
             outbox.out.extend_from_slice(&slice[..taken]);
             total += taken;
             room -= taken;

@@ -253,3 +253,13 @@ async fn an_idle_connection_holds_no_buffer() {
         .await;
     assert_eq!(socket.sends().concat().len(), 20_000);
 }
+
+#[tokio::test]
+async fn no_large_buffer_stays_after_a_response_of_any_size() {
+    for bytes in [1, BUFFER_BYTES_KEPT + 1, BUFFER_BYTES_MAX - 1, BUFFER_BYTES_MAX] {
+        let (mut port, turns) = deferred(Socket::default(), Traffic::default());
+        port.write_all(&vec![7; bytes]).await.unwrap();
+        port.shutdown().await.unwrap();
+        assert!(!turns.0.lock().out.try_reclaim(BUFFER_BYTES_KEPT + 1), "{bytes}");
+    }
+}
