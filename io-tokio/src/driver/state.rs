@@ -22,8 +22,8 @@ use super::published::{Published, Publisher};
 use super::{BackupFeed, Fatal, LoopContext, Queues};
 use crate::metrics::Op;
 
-/// Maximum delay of a message to the replica that can wait: it is batched with others.
-const RELAY_WAIT_MAX: Duration = Duration::from_millis(10);
+/// A message to the replica that can wait leaves with another one, or in a turn after this time.
+const RELAY_WAIT: Duration = Duration::from_millis(5);
 /// After a longer turn, the replica may hold entries back until it learns what was applied.
 const SHORT_TURN: Duration = Duration::from_millis(1);
 
@@ -43,8 +43,8 @@ pub(super) struct StateLoop<S> {
     replica_inputs: Vec<ReplicaInput>,
     /// Batches that leave for the store's loop at the end of the turn.
     batches: Vec<Batch>,
-    /// Whether this turn sends all inputs to the replica, even those that can wait.
-    is_urgent: bool,
+    /// Since when inputs that can wait are held back.
+    held_since: Option<Instant>,
     /// When this turn began to apply entries, if it did.
     applying_since: Option<Instant>,
     /// Whether client requests are dropped. Clients notice it by their closed channels.
@@ -71,12 +71,8 @@ where
 
     fn timeout(&mut self) -> Option<Duration> {
         let timeout = self.common.clock.until(self.machine.poll_timeout());
-        // Inputs left over from the last turn leave with the next one.
-        self.is_urgent = !self.replica_inputs.is_empty();
-        match self.is_urgent {
-            true => Some(timeout.map_or(RELAY_WAIT_MAX, |p| p.min(RELAY_WAIT_MAX))),
-            false => timeout,
-        }
+        // While turns follow each other, one of them sends the inputs before this timer is due.
+        timeout.into_iter().chain(self.held_since.map(|_| RELAY_WAIT)).min()
     }
 
     fn take(&mut self, messages: &mut Vec<ToState>) -> Next {
@@ -128,7 +124,7 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
             undelivered: Vec::new(),
             replica_inputs: Vec::new(),
             batches: Vec::new(),
-            is_urgent: false,
+            held_since: None,
             applying_since: None,
             has_dismissed: false,
             is_stopping: false,
@@ -219,10 +215,14 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
         }
         self.answers.send(&mut self.undelivered);
         let is_long = self.applying_since.is_some_and(|since| since.elapsed() > SHORT_TURN);
-        let is_urgent = self.is_urgent || self.is_stopping || is_long;
+        let is_due = self.held_since.is_some_and(|since| since.elapsed() >= RELAY_WAIT);
+        let is_urgent = is_due || self.is_stopping || is_long;
         if self.replica_inputs.iter().any(|input| is_urgent || !can_wait(input)) {
             let inputs = std::mem::take(&mut self.replica_inputs);
             self.replica.send(ToReplica::Inputs(inputs)).ok();
+            self.held_since = None;
+        } else if !self.replica_inputs.is_empty() {
+            self.held_since.get_or_insert_with(Instant::now);
         }
         if !self.batches.is_empty() {
             self.store.send(ToStore::Batches(std::mem::take(&mut self.batches))).ok();
