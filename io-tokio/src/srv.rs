@@ -23,7 +23,9 @@ use domain::base::Name;
 use domain::base::iana::{Rcode, Rtype};
 use domain::rdata::Srv;
 use domain::resolv::StubResolver;
+use domain::resolv::stub::Answer;
 use domain::resolv::stub::conf::{ResolvConf, ResolvOptions, ServerConf, Transport};
+use futures_util::future::BoxFuture;
 use rand::seq::SliceRandom as _;
 
 use crate::address::{Address, Url};
@@ -82,10 +84,15 @@ fn full_names(name: &str, options: &ResolvOptions) -> Vec<String> {
     names
 }
 
+/// Boxed, so that the tools do not compile the resolver again.
+fn query(resolver: &StubResolver, name: Name<Vec<u8>>) -> BoxFuture<'_, std::io::Result<Answer>> {
+    Box::pin(resolver.query((name, Rtype::SRV)))
+}
+
 async fn ask(resolver: &StubResolver, name: &str, is_secure: bool) -> Result<Vec<Target>, String> {
     let describe = |why: &dyn std::fmt::Display| why.to_string();
-    let query = Name::<Vec<u8>>::from_str(name).map_err(|error| describe(&error))?;
-    let answer = resolver.query((query, Rtype::SRV)).await.map_err(|error| describe(&error))?;
+    let name = Name::<Vec<u8>>::from_str(name).map_err(|error| describe(&error))?;
+    let answer = query(resolver, name).await.map_err(|error| describe(&error))?;
     match answer.header().rcode() {
         Rcode::NOERROR | Rcode::NXDOMAIN => {}
         other => return Err(format!("the name server answered {other}")),

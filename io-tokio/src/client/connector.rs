@@ -11,6 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, TryFutureExt as _};
 use tonic::transport::Channel;
 
 use super::direct::Direct;
@@ -139,9 +140,12 @@ impl Connector {
         named().map(|endpoint| Endpoint::new(endpoint, is_secure)).collect()
     }
 
-    /// Connects, or returns why it cannot.
-    pub(crate) async fn dial(&self, place: &Endpoint) -> Result<Channel, String> {
-        self.dialer.channel(&place.url).await.map_err(|error| unreachable(&error, place))
+    /// Connects, or returns why it cannot. Boxed, because every call of a client contains it.
+    pub(crate) fn dial<'a>(
+        &'a self,
+        place: &'a Endpoint,
+    ) -> BoxFuture<'a, Result<Channel, String>> {
+        Box::pin(self.dialer.channel(&place.url).map_err(|error| unreachable(&error, place)))
     }
 
     /// Connects without tonic's queue and automatic reconnects, or returns why it cannot.

@@ -23,7 +23,7 @@ use crate::grpc::Services;
 use crate::http::{Access, MachinePages, Surface};
 use crate::metrics::Traffic;
 use crate::transport::bind::Bound;
-use crate::transport::listen::{Connections, Http2, PortOptions, Router};
+use crate::transport::listen::{AnyGrpc, Connections, Http2, PortOptions, Router};
 use crate::transport::{InputEnd, IoThreads, IsSecure};
 
 /// Largest body with which a request waits under TLS. A longer one stays unread, and would hide
@@ -146,11 +146,10 @@ impl EarlyPort {
     }
 }
 
+#[async_trait::async_trait]
 impl Router for EarlyPort {
-    type Grpc = Services;
-
-    fn grpc(&self) -> Option<&Services> {
-        self.successor.get()?.grpc.as_ref()
+    fn grpc(&self) -> Option<&dyn AnyGrpc> {
+        self.successor.get()?.grpc()
     }
 
     async fn answer(&self, request: Request<Incoming>) -> Response<Body> {

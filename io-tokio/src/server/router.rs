@@ -4,6 +4,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
@@ -16,7 +17,9 @@ use crate::gateway::Gateway;
 use crate::http::{Access, Pages, redirection};
 use crate::metrics::Traffic;
 use crate::transport::bind::Bound;
-use crate::transport::listen::{Connections, Grpc, Http2, PortOptions, Router, serve_plain};
+use crate::transport::listen::{
+    AnyGrpc, Connections, Grpc, Http2, PortOptions, Router, serve_plain,
+};
 use crate::transport::peers::EtcdPages;
 use crate::transport::{IoThreads, SILENCE_MAX};
 
@@ -55,11 +58,10 @@ pub struct Port<G, P = Pages> {
     pub traffic: Traffic,
 }
 
+#[async_trait::async_trait]
 impl<G: Grpc, P: HttpResponder> Router for Port<G, P> {
-    type Grpc = G;
-
-    fn grpc(&self) -> Option<&G> {
-        self.grpc.as_ref()
+    fn grpc(&self) -> Option<&dyn AnyGrpc> {
+        Some(self.grpc.as_ref()?)
     }
 
     async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
@@ -86,7 +88,7 @@ impl<G: Grpc, P: HttpResponder> Router for Port<G, P> {
 }
 
 impl<G, P: HttpResponder> Port<G, P> {
-    /// The answers are boxed: each HTTP/1 connection has room for this future from its start.
+    /// The answers are boxed, so that a request takes only the memory of its own.
     async fn route(&self, mut request: Request<Incoming>) -> Response<Body> {
         if let Some(page) = redirection(&request) {
             // A client that still sends its body would not see the answer.
@@ -100,17 +102,39 @@ impl<G, P: HttpResponder> Port<G, P> {
         }
         let path = request.uri().path();
         if let Some(etcd) = self.etcd.as_ref().filter(|_| EtcdPages::owns(path)) {
-            return Box::pin(etcd.answer(request)).await;
+            return Handler::Etcd(etcd).answer(request).await;
         }
         match (&self.gateway, &self.console, &self.pages) {
-            (Some(gateway), ..) if Gateway::owns(path) => Box::pin(gateway.answer(request)).await,
-            (_, Some(console), _) if Console::owns(path) => Box::pin(console.answer(request)).await,
+            (Some(gateway), ..) if Gateway::owns(path) => {
+                Handler::Gateway(gateway).answer(request).await
+            }
+            (_, Some(console), _) if Console::owns(path) => {
+                Handler::Console(console).answer(request).await
+            }
             (.., Some(pages)) => Box::pin(pages.answer(request)).await.map(Body::new),
             (.., None) => {
                 let mut answer = Response::new(Body::empty());
                 *answer.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
                 answer
             }
+        }
+    }
+}
+
+/// The large services of a port.
+enum Handler<'a> {
+    Etcd(&'a EtcdPages),
+    Gateway(&'a Gateway),
+    Console(&'a Console),
+}
+
+impl<'a> Handler<'a> {
+    /// Neither generic nor `async`, so that other crates with a port do not compile them again.
+    fn answer(self, request: Request<Incoming>) -> BoxFuture<'a, Response<Body>> {
+        match self {
+            Self::Etcd(etcd) => Box::pin(etcd.answer(request)),
+            Self::Gateway(gateway) => Box::pin(gateway.answer(request)),
+            Self::Console(console) => Box::pin(console.answer(request)),
         }
     }
 }

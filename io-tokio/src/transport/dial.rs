@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::FusedFuture as _;
+use futures_util::future::BoxFuture;
 use http::header::{self, HeaderValue};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -199,10 +200,15 @@ impl Dialer {
         self.channel_on(&url, self.wire(&url, b"h2").await?).await
     }
 
-    /// Like [`channel`](Self::channel), on a connection that is open.
-    pub(super) async fn channel_on(&self, url: &Url, wire: BoxedIo) -> Result<Channel, DialError> {
+    /// Like [`channel`](Self::channel), on a connection that is open. Boxed, so that the tools do
+    /// not compile tonic's transport again.
+    pub(super) fn channel_on<'a>(
+        &'a self,
+        url: &'a Url,
+        wire: BoxedIo,
+    ) -> BoxFuture<'a, Result<Channel, DialError>> {
         let DialTimeouts { keepalive_time, keepalive_timeout, asks_when_idle, .. } = self.timeout;
-        self.begin_on(url, wire, async |url: &Url, wire| {
+        self.begin_on(url, wire, async move |url: &Url, wire| {
             let scheme = if url.is_secure { "https" } else { "http" };
             let endpoint = Endpoint::from_shared(format!("{scheme}://{}", url.authority()));
             let endpoint = endpoint.map_err(|error| DialError::Address(error.to_string()))?;
@@ -219,7 +225,7 @@ impl Dialer {
                 .await
                 .map_err(|error| DialError::Silent(innermost(&error)))
         })
-        .await
+        .boxed()
     }
 
     /// Starts HTTP/2 on a new connection, and waits for the server's first bytes.

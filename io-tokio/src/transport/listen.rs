@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::future::Either;
+use futures_util::future::BoxFuture;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -34,7 +34,7 @@ use tonic::body::Body;
 use tracing::{error, warn};
 
 use super::IoThreads;
-use super::bind::{Accepting, Bound};
+use super::bind::{Accepting, Bound, BoxedIo};
 use super::capacity::{
     CANCELLED_CALLS_MAX, CONNECTION_WINDOW_BYTES, CONNECTIONS_MAX, DESCRIPTORS_KEPT,
     HANDSHAKES_AT_ONCE_MAX, METADATA_BYTES_MAX, PEER_CONNECTIONS_MAX, RESET_CALLS_MAX,
@@ -135,16 +135,28 @@ impl<S> Grpc for S where
 {
 }
 
-/// Decides who answers the requests on a port.
-pub(crate) trait Router: Send + Sync + 'static {
-    /// The service for gRPC calls.
-    type Grpc: Grpc;
+type Answering = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
-    /// Returns that service, if the port has one.
-    fn grpc(&self) -> Option<&Self::Grpc>;
+/// Such a service, whatever its type.
+pub(crate) trait AnyGrpc {
+    fn begin(&self, request: Request<Incoming>) -> Answering;
+}
+
+impl<G: Grpc> AnyGrpc for G {
+    fn begin(&self, request: Request<Incoming>) -> Answering {
+        Box::pin(self.call(request))
+    }
+}
+
+/// Decides who answers the requests on a port. It is used as a trait object, so that the compiler
+/// builds the HTTP servers once for all ports.
+#[async_trait::async_trait]
+pub(crate) trait Router: Send + Sync + 'static {
+    /// Returns the service for gRPC calls, if the port has one.
+    fn grpc(&self) -> Option<&dyn AnyGrpc>;
 
     /// Answers a request that is not gRPC.
-    fn answer(&self, request: Request<Incoming>) -> impl Future<Output = Response<Body>> + Send;
+    async fn answer(&self, request: Request<Incoming>) -> Response<Body>;
 
     /// Returns how the port's connections are served.
     fn options(&self) -> PortOptions;
@@ -163,7 +175,7 @@ pub(crate) struct PortOptions {
 
 /// Answers a request that is not gRPC, until the server stops.
 async fn answer_until(
-    port: Arc<impl Router>,
+    port: Arc<dyn Router>,
     request: Request<Incoming>,
     stop: watch::Receiver<bool>,
 ) -> Result<Response<Body>, Infallible> {
@@ -260,7 +272,7 @@ impl Connections {
     pub(crate) async fn accept_for(
         &self,
         bound: Bound,
-        port: Arc<impl Router>,
+        port: Arc<dyn Router>,
         threads: &IoThreads,
     ) {
         let Bound { listener, address, policy } = bound;
@@ -334,18 +346,18 @@ type Served = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 /// Serves one connection without TLS to its end.
 pub(crate) async fn serve_plain(
     io: impl Socket,
-    port: Arc<impl Router>,
+    port: Arc<dyn Router>,
     stop: watch::Receiver<bool>,
 ) -> Served {
-    serve_known(io, BytesMut::new(), RemoteEnd::default(), port, stop).await
+    serve_known(Box::new(io), BytesMut::new(), RemoteEnd::default(), port, stop).await
 }
 
 /// Like `serve_plain`, for a connection of which the first bytes and the client are known.
 async fn serve_known(
-    mut io: impl Socket,
+    mut io: BoxedIo,
     mut head: BytesMut,
     other_side: RemoteEnd,
-    port: Arc<impl Router>,
+    port: Arc<dyn Router>,
     stop: watch::Receiver<bool>,
 ) -> Served {
     let mut stopped = stop.clone();
@@ -355,11 +367,22 @@ async fn serve_known(
         found = tokio::time::timeout(SILENCE_MAX, sniff(&mut io, &mut head)) => found??,
     };
     let io = FilteredIo::new(io, head);
-    // Boxed, so that a connection takes only the memory of its own protocol.
+    serve_as(is_http2, io, other_side, port, stop).await
+}
+
+/// Boxed, so that a connection takes only the memory of its own protocol. An `async fn` would be
+/// compiled again in each crate that awaits it.
+fn serve_as(
+    is_http2: bool,
+    io: FilteredIo<BoxedIo>,
+    other_side: RemoteEnd,
+    port: Arc<dyn Router>,
+    stop: watch::Receiver<bool>,
+) -> BoxFuture<'static, Served> {
     match is_http2 {
-        true => Box::pin(serve_http2(io, other_side, port, stop)).await,
-        false if !port.options().has_http1 => Ok(()),
-        false => Box::pin(serve_http1(io, other_side, port, stop)).await,
+        true => Box::pin(serve_http2(io, other_side, port, stop)),
+        false if !port.options().has_http1 => Box::pin(ready(Ok(()))),
+        false => Box::pin(serve_http1(io, other_side, port, stop)),
     }
 }
 
@@ -386,9 +409,9 @@ async fn sniff<T: AsyncRead + Unpin>(io: &mut T, head: &mut BytesMut) -> io::Res
 }
 
 async fn serve_http2(
-    io: FilteredIo<impl Socket>,
+    io: FilteredIo<BoxedIo>,
     other_side: RemoteEnd,
-    port: Arc<impl Router>,
+    port: Arc<dyn Router>,
     mut stop: watch::Receiver<bool>,
 ) -> Served {
     let activity = Arc::new(ConnectionActivity::default());
@@ -407,13 +430,10 @@ async fn serve_http2(
         if !has_room {
             log_refusal(other_side.address, TOO_LARGE);
         }
-        let answering = match port.grpc() {
-            _ if !has_room => Either::Right(Either::Left(ready(Ok(too_large(is_grpc))))),
-            Some(grpc) if is_grpc => Either::Left(number.enter(|| grpc.call(request))),
-            _ => {
-                let answering = Box::pin(answer_until(port.clone(), request, until.clone()));
-                Either::Right(Either::Right(answering))
-            }
+        let answering: Answering = match port.grpc() {
+            _ if !has_room => Box::pin(ready(Ok(too_large(is_grpc)))),
+            Some(grpc) if is_grpc => number.enter(|| grpc.begin(request)),
+            _ => Box::pin(answer_until(port.clone(), request, until.clone())),
         };
         let dismissals = dismissals.clone();
         number.scope(async move {
@@ -472,9 +492,9 @@ fn broken_rule(error: &hyper::Error) -> Option<&h2::Error> {
 }
 
 async fn serve_http1(
-    io: FilteredIo<impl Socket>,
+    io: FilteredIo<BoxedIo>,
     other_side: RemoteEnd,
-    port: Arc<impl Router>,
+    port: Arc<dyn Router>,
     mut stop: watch::Receiver<bool>,
 ) -> Served {
     let (exit, mut taken) = Upgrade::new();

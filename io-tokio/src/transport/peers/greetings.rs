@@ -29,7 +29,7 @@ use super::{PeerContext, SharedLife, etcd, profiles, upgrades};
 use crate::metrics::Traffic;
 use crate::transport::IoThreads;
 use crate::transport::bind::Bound;
-use crate::transport::listen::{Connections, Grpc, Http2, PortOptions, Router};
+use crate::transport::listen::{AnyGrpc, Connections, Grpc, Http2, PortOptions, Router};
 
 /// The header with the sender's history: both parts in hexadecimal, joined by `-`.
 pub(crate) const HISTORY: &str = "x-quorate-history";
@@ -141,10 +141,9 @@ struct StartingPort<G> {
     budget: MessageBudget,
 }
 
+#[async_trait::async_trait]
 impl<G: Grpc> Router for StartingPort<G> {
-    type Grpc = G;
-
-    fn grpc(&self) -> Option<&G> {
+    fn grpc(&self) -> Option<&dyn AnyGrpc> {
         Some(&self.grpc)
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, FromArgMatches as _};
+use futures_util::FutureExt as _;
 use quorate_io_tokio::client::{Client, ClientIdentity, OpenError};
 
 use super::{Calls as _, Rpc, monitored};
@@ -144,7 +145,10 @@ impl Session {
             let _ = self.identity.set(reach.identity()?);
         }
         let identity = self.identity.get().cloned().flatten();
-        Ok(Client::open(reach.connector()?, endpoints, identity, reach.limits()).await?)
+        // Boxed, or each command would be compiled with its own copy of the login.
+        Ok(Client::open(reach.connector()?, endpoints, identity, reach.limits())
+            .boxed_local()
+            .await?)
     }
 
     /// Connects and sends one request.
