@@ -69,7 +69,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     // The largest by far: what else a member is told and wants moves about with room for it.
     config.boxed(".quoratepeer.PeerMessage.message.raft");
-    for message in ["Request", "Resize", "Status", "Member"] {
+    for message in ["Request", "Resize", "Retirement", "Status", "Member"] {
         let path = format!(".etcdserverpb.QuorateCluster{message}");
         config.message_attribute(path, "#[non_exhaustive]");
     }

@@ -11,11 +11,12 @@ use prost::Message as _;
 use quorate_proto::etcdserverpb::QuorateClusterStatus;
 use tokio::net::TcpStream;
 use tonic::Status;
+use tonic::client::Grpc;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
 use super::connector::Connector;
-use super::{Client, Connection, cluster_page};
+use super::{CallService, Client, Connection, cluster_page};
 use crate::address::{Address, Url};
 use crate::transport::{Dialer, Dialing, SocketSource, Sockets, tcp};
 
@@ -127,6 +128,13 @@ impl Connector {
 }
 
 impl Connection {
+    /// A stub for the methods of any service.
+    pub fn untyped_stub(&self) -> Grpc<CallService> {
+        Grpc::new(self.service())
+            .max_encoding_message_size(self.request_bytes_max)
+            .max_decoding_message_size(self.answer_bytes_max)
+    }
+
     /// The connection without the metadata of calls.
     pub fn channel(&self) -> Channel {
         self.connection.clone()

@@ -1,4 +1,4 @@
-//! `etcdserverpb.QuorateCluster`, which etcd does not have.
+//! `etcdserverpb.QuorateCluster` and `QuorateMachines`, which etcd does not have.
 
 use std::time::Duration;
 
@@ -7,8 +7,9 @@ use quorate_core::autopilot::Autopilot;
 use quorate_core::error::Refusal;
 use quorate_core::time::Time;
 use quorate_proto::etcdserverpb::quorate_cluster_server::QuorateCluster;
+use quorate_proto::etcdserverpb::quorate_machines_server::QuorateMachines;
 use quorate_proto::etcdserverpb::{
-    QuorateClusterRequest, QuorateClusterResize, QuorateClusterStatus,
+    QuorateClusterRequest, QuorateClusterResize, QuorateClusterRetirement, QuorateClusterStatus,
 };
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
@@ -29,29 +30,22 @@ impl ServiceContext {
         life.and_then(|life| life.with_autopilot(act)).ok_or_else(|| status(Refusal::NotCapable))
     }
 
-    async fn change_roster(
-        &self,
-        request: Request<QuorateClusterResize>,
-    ) -> Answer<QuorateClusterStatus> {
+    /// Admits a change of the roster, and returns the time at which it must be in force.
+    async fn admit_change<T: Sync>(&self, request: &Request<T>) -> Result<Instant, Status> {
         // An outdated view could show the wanted size although another is in force.
-        self.admit(false, &request, AuthStore::check_root).await?;
-        let limit = RESIZE_MIN.max(RESIZE_TIMEOUTS * self.limits.election_timeout);
-        let deadline = Instant::now() + limit;
-        let QuorateClusterResize { voters, retire, readmit, .. } = request.get_ref();
-        match (*voters, retire.as_str(), readmit.as_str()) {
-            (voters, "", "") => self.change_size(voters, deadline).await,
-            (0, name, "") => self.set_retired(name, true, deadline).await,
-            (0, "", name) => self.set_retired(name, false, deadline).await,
-            _ => Err(Status::invalid_argument("set only one of voters, retire and readmit")),
-        }
+        self.admit(false, request, AuthStore::check_root).await?;
+        Ok(Instant::now() + RESIZE_MIN.max(RESIZE_TIMEOUTS * self.limits.election_timeout))
     }
 
     async fn set_retired(
         &self,
-        name: &str,
-        is_retired: bool,
-        deadline: Instant,
+        request: Request<QuorateClusterRetirement>,
     ) -> Answer<QuorateClusterStatus> {
+        let deadline = self.admit_change(&request).await?;
+        let (name, is_retired) = (request.get_ref().name.as_str(), !request.get_ref().undo);
+        if name.is_empty() {
+            return Err(Status::invalid_argument("the name of the machine is missing"));
+        }
         loop {
             let (asked, current) = self.with_autopilot(|autopilot, now| {
                 (autopilot.set_retired(now, name, is_retired), autopilot.status(now))
@@ -71,7 +65,11 @@ impl ServiceContext {
         }
     }
 
-    async fn change_size(&self, voters: u32, deadline: Instant) -> Answer<QuorateClusterStatus> {
+    async fn change_size(
+        &self,
+        request: Request<QuorateClusterResize>,
+    ) -> Answer<QuorateClusterStatus> {
+        let (deadline, voters) = (self.admit_change(&request).await?, request.get_ref().voters);
         loop {
             let (asked, current) =
                 self.with_autopilot(|it, now| (it.resize(now, voters), it.status(now)))?;
@@ -102,12 +100,22 @@ impl QuorateCluster for ServiceContext {
     }
 
     async fn resize(&self, request: Request<QuorateClusterResize>) -> Answer<QuorateClusterStatus> {
-        let describe = |asked: &QuorateClusterResize| match (&*asked.retire, &*asked.readmit) {
-            ("", "") => format!("{} voters", asked.voters),
-            ("", name) => format!("readmit {name:.256}"),
-            (name, _) => format!("retire {name:.256}"),
-        };
+        let describe = |asked: &QuorateClusterResize| format!("{} voters", asked.voters);
         let audited = self.audit_request("Resize", &request, describe).await;
-        record(audited, self.change_roster(request)).await
+        record(audited, self.change_size(request)).await
+    }
+}
+
+#[tonic::async_trait]
+impl QuorateMachines for ServiceContext {
+    async fn retire(
+        &self,
+        request: Request<QuorateClusterRetirement>,
+    ) -> Answer<QuorateClusterStatus> {
+        let describe = |asked: &QuorateClusterRetirement| {
+            format!("{} {:.256}", if asked.undo { "readmit" } else { "retire" }, asked.name)
+        };
+        let audited = self.audit_request("Retire", &request, describe).await;
+        record(audited, self.set_retired(request)).await
     }
 }

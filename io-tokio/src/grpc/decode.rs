@@ -13,19 +13,14 @@
 //! - A message with too many parts is not decoded at all.
 //! - A message that waits to be decoded counts as an incomplete one.
 
-use std::marker::PhantomData;
-
 use bytes::Bytes;
 use prost::Message;
 use quorate_core::error::Refusal;
 use quorate_core::txn::check_encoded_txn;
-use quorate_proto::codec::{SmallCodec, SmallEncoder};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::wire::Fields;
-use tonic::codec::Codec;
 use tonic::{Request, Status};
 
-use super::AsBytes;
 use super::{Credentials, Limits, ServiceContext};
 use crate::status::status;
 
@@ -112,30 +107,5 @@ impl ServiceContext {
     pub(super) async fn check_name(&self, credentials: &Credentials) -> Result<(), Status> {
         let who = self.identify(credentials).await.map_err(status)?;
         self.core.with_facts(|facts| facts.auth.auth_store.check_somebody(&who)).map_err(status)
-    }
-}
-
-/// The codec for calls whose requests are checked before they are decoded.
-#[derive(Debug)]
-pub(super) struct Undecoded<A>(PhantomData<A>);
-
-impl<A> Default for Undecoded<A> {
-    fn default() -> Self {
-        Self(PhantomData)
-    }
-}
-
-impl<A: Message + Send + 'static> Codec for Undecoded<A> {
-    type Encode = A;
-    type Decode = Bytes;
-    type Encoder = SmallEncoder<A>;
-    type Decoder = AsBytes;
-
-    fn encoder(&mut self) -> Self::Encoder {
-        SmallCodec::<A, ()>::default().encoder()
-    }
-
-    fn decoder(&mut self) -> Self::Decoder {
-        AsBytes
     }
 }

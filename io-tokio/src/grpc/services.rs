@@ -13,7 +13,6 @@ use http::{HeaderMap, Request, Response};
 use http_body::Frame;
 use hyper::body::Incoming;
 use opentelemetry::Context as SpanContext;
-use prost::Message;
 use quorate_core::auth::{AuthInfo, AuthStore};
 use quorate_core::error::Refusal;
 use quorate_core::redirects::Kind;
@@ -24,6 +23,7 @@ use quorate_proto::etcdserverpb::lease_server::LeaseServer;
 use quorate_proto::etcdserverpb::maintenance_server::MaintenanceServer;
 use quorate_proto::etcdserverpb::quorate_backup_server::QuorateBackupServer;
 use quorate_proto::etcdserverpb::quorate_cluster_server::QuorateClusterServer;
+use quorate_proto::etcdserverpb::quorate_machines_server::QuorateMachinesServer;
 use quorate_proto::etcdserverpb::watch_server::WatchServer;
 use quorate_proto::health::health_server::HealthServer;
 use quorate_proto::usage::quorate_usage_server::QuorateUsageServer;
@@ -31,20 +31,19 @@ use quorate_proto::v3electionpb::election_server::ElectionServer;
 use quorate_proto::v3lockpb::lock_server::LockServer;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
-use tonic::codegen::StdError;
 use tonic::metadata::MetadataMap;
-use tonic::server::{Grpc, UnaryService};
+use tonic::server::Grpc;
 use tonic::{Code, Extensions, Status};
 use tower::service_fn;
 use tower_service::Service;
 
 use super::backup::BackupService;
 use super::callers::Caller;
-use super::decode::Undecoded;
 use super::partial_messages::{Arrival, Arriving};
 use super::preconditions::{Preconditions, leader_lost, requires_leader};
+use super::unary::PeekedBody;
 use super::visit::Visit;
-use super::{Credentials, ServiceContext, UsageService, reply_memory, unary};
+use super::{AsBytes, Credentials, ServiceContext, UsageService, reply_memory, unary};
 use crate::backup::Control;
 use crate::driver::CoreHandle;
 use crate::metrics::{CallKind, Calls, METHODS};
@@ -69,6 +68,7 @@ struct Inner {
     health: HealthServer<ServiceContext>,
     backup: QuorateBackupServer<BackupService>,
     autopilot: QuorateClusterServer<ServiceContext>,
+    machines: QuorateMachinesServer<ServiceContext>,
     usage: Arc<UsageService>,
 }
 
@@ -109,6 +109,7 @@ impl Services {
             election: server!(ElectionServer),
             health: server!(HealthServer),
             autopilot: server!(QuorateClusterServer),
+            machines: server!(QuorateMachinesServer),
             backup: backup.max_decoding_message_size(context.limits.message_bytes_max),
             usage: Arc::new(UsageService::new(context.clone())),
             preconditions: Preconditions::default(),
@@ -124,52 +125,42 @@ macro_rules! unary {
         let (inner, request) = (Arc::clone(&$services.0), $request);
         Ok(Box::pin(async move {
             let context = &inner.context;
-            Ok(match unary::message(request, context.limits.message_bytes_max).await {
-                Ok(call) => unary::answer(match context.decode(call).await {
-                    Ok(call) => context.$method(call).await,
-                    Err(status) => Err(status),
-                }),
-                Err(request) => {
-                    let answer = |call| {
-                        let inner = Arc::clone(&inner);
-                        async move {
-                            let call = inner.context.decode(call).await?;
-                            inner.context.$method(call).await
-                        }
-                    };
-                    Box::pin(inner.answer_multi_frame(request, service_fn(answer))).await
-                }
-            })
+            let call = match unary::message(request, context.limits.message_bytes_max).await {
+                Ok(call) => call,
+                Err(request) => match Box::pin(inner.receive_multi_frame(request)).await {
+                    Ok(call) => call,
+                    Err(refusal) => return Ok(refusal),
+                },
+            };
+            Ok(unary::answer(match context.decode(call).await {
+                Ok(call) => context.$method(call).await,
+                Err(status) => Err(status),
+            }))
         }))
     }};
 }
 
 impl Inner {
-    /// Answers a call whose message comes in parts, or compressed.
-    async fn answer_multi_frame<B, A, S>(&self, request: Request<B>, answer: S) -> Response<Body>
-    where
-        B: http_body::Body<Data = Bytes> + Unpin + Send + 'static,
-        B::Error: Into<StdError> + Send + 'static,
-        A: Message + Send + 'static,
-        S: UnaryService<Bytes, Response = A>,
-    {
+    /// Lets tonic's server receive a message that comes in parts or compressed, or refuse it.
+    async fn receive_multi_frame(
+        &self,
+        request: Request<PeekedBody<Body>>,
+    ) -> Result<tonic::Request<Bytes>, Response<Body>> {
         let (most, partial_messages) =
             (self.context.limits.message_bytes_max, &self.context.partial_messages);
         let request = request.map(|body| Arriving::new(body, most, partial_messages));
-        Grpc::new(Undecoded::default())
-            .accept_compressed(CompressionEncoding::Gzip)
-            .max_decoding_message_size(most)
-            .max_encoding_message_size(SENT_BYTES_MAX)
-            .unary(answer, request)
-            .await
+        let mut received = None;
+        let keep = service_fn(|call| {
+            received = Some(call);
+            std::future::ready(Ok(tonic::Response::new(Bytes::new())))
+        });
+        let server = Grpc::new(AsBytes).accept_compressed(CompressionEncoding::Gzip);
+        let answer = server.max_decoding_message_size(most).unary(keep, request).await;
+        received.ok_or(answer)
     }
 
     /// Passes a call to the generated server of its service.
-    fn dispatch<B>(&self, request: Request<B>) -> Result<Answering, Status>
-    where
-        B: http_body::Body<Data = Bytes> + Unpin + Send + 'static,
-        B::Error: Into<StdError> + Send + 'static,
-    {
+    fn dispatch(&self, request: Request<Body>) -> Result<Answering, Status> {
         let (most, partial_messages) =
             (self.context.limits.message_bytes_max, &self.context.partial_messages);
         let request = request.map(|body| Arriving::new(body, most, partial_messages));
@@ -183,6 +174,7 @@ impl Inner {
             "etcdserverpb.Auth" => self.auth.clone().call(request),
             "etcdserverpb.QuorateBackup" => self.backup.clone().call(request),
             "etcdserverpb.QuorateCluster" => self.autopilot.clone().call(request),
+            "etcdserverpb.QuorateMachines" => self.machines.clone().call(request),
             "quorateusage.QuorateUsage" => QuorateUsageServer::from_arc(self.usage.clone())
                 .max_decoding_message_size(USAGE_REQUEST_BYTES_MAX)
                 .call(request),
@@ -244,11 +236,7 @@ impl Services {
         heavy.run(work).await
     }
 
-    fn begin<B>(&self, request: Request<B>) -> Result<Answering, Status>
-    where
-        B: http_body::Body<Data = Bytes> + Unpin + Send + 'static,
-        B::Error: Into<StdError> + Send + 'static,
-    {
+    fn begin(&self, request: Request<Body>) -> Result<Answering, Status> {
         match request.uri().path() {
             "/etcdserverpb.KV/Range" => unary!(self, request, range),
             "/etcdserverpb.KV/Put" => unary!(self, request, put),
@@ -260,11 +248,7 @@ impl Services {
         }
     }
 
-    fn answer<B>(&self, mut request: Request<B>) -> Counted
-    where
-        B: http_body::Body<Data = Bytes> + Unpin + Send + 'static,
-        B::Error: Into<StdError> + Send + 'static,
-    {
+    fn answer(&self, mut request: Request<Body>) -> Counted {
         let inner = &self.0;
         let calls = inner.context.metrics.calls.clone();
         let method = Calls::find(request.uri().path());
@@ -291,7 +275,7 @@ impl Services {
         let answering = match caller {
             _ if method.is_none() => refused(nowhere(request.uri().path())),
             Some(caller) if caller.repeats(core) && core.fitness().is_unfit() => {
-                self.clone().screen(caller, kind, request.map(Body::new))
+                self.clone().screen(caller, kind, request)
             }
             _ => self.admit(kind, request),
         };
@@ -302,11 +286,7 @@ impl Services {
         Counted { answering, caller, record: method.map(record) }
     }
 
-    fn admit<B>(&self, kind: CallKind, request: Request<B>) -> Answering
-    where
-        B: http_body::Body<Data = Bytes> + Unpin + Send + 'static,
-        B::Error: Into<StdError> + Send + 'static,
-    {
+    fn admit(&self, kind: CallKind, request: Request<Body>) -> Answering {
         let checked = self.0.preconditions.check(&self.0.context, kind, &request);
         checked.map_err(status).and_then(|()| self.begin(request)).unwrap_or_else(refused)
     }
@@ -340,7 +320,7 @@ impl hyper::service::Service<Request<Incoming>> for Services {
     type Future = Counted;
 
     fn call(&self, request: Request<Incoming>) -> Counted {
-        self.answer(request)
+        self.answer(request.map(Body::new))
     }
 }
 

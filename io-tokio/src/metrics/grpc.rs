@@ -76,6 +76,7 @@ methods! {
         Observe ServerStream,;
     "etcdserverpb.QuorateBackup": Status Unary, Base Unary,;
     "etcdserverpb.QuorateCluster": Status Unary, Resize Unary,;
+    "etcdserverpb.QuorateMachines": Retire Unary,;
     "quorateusage.QuorateUsage": Prefixes Unary, Clients Unary, Limits Unary, LogLevel Unary,;
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tonic::{Code, Response, Status};
 use tracing::{info, warn};
 
-use crate::client::{CallError, Client, Connection, Repeat, Rpc, Session};
+use crate::client::{CallError, Calls as _, Client, Connection, Repeat, Rpc, Session};
 use crate::command_line::Failure;
 
 /// Interval at which an outage is logged again.
@@ -42,16 +42,20 @@ impl Link {
         &self,
         ask: impl AsyncFn(Connection) -> Result<Response<R>, Status>,
     ) -> Result<R, CallError> {
+        self.logged_in().await?.call(Some(self.within), Repeat::IfLost, ask).await
+    }
+
+    async fn logged_in(&self) -> Result<&Client, CallError> {
         if !self.is_logged_in.get() {
             self.client.introduce().await?;
             self.is_logged_in.set(true);
         }
-        self.client.call(Some(self.within), Repeat::IfLost, ask).await
+        Ok(&self.client)
     }
 
     /// Sends a request, and repeats it after a lost connection even if it writes.
     pub(super) async fn send<R: Rpc>(&self, request: &R) -> Result<R::Response, CallError> {
-        self.call(async |connection| request.clone().call(connection).await).await
+        self.logged_in().await?.send_as(Repeat::IfLost, Some(self.within), request).await
     }
 
     /// Logs an outage, and leaves the endpoint.

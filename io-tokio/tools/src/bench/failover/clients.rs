@@ -106,7 +106,7 @@ impl Trial {
 
     async fn serve(&self, to: &Connection) -> Result<(), Status> {
         let grant = LeaseGrantRequest { id: 0, ttl: TTL_SECONDS };
-        let renewal = LeaseKeepAliveRequest { id: grant.call(to.clone()).await?.into_inner().id };
+        let renewal = LeaseKeepAliveRequest { id: grant.call(to.clone()).await?.id };
         let put = PutRequest { key: KEY.into(), value: noise(0, VALUE_BYTES), ..<_>::default() };
         let get = RangeRequest { key: KEY.into(), ..RangeRequest::default() };
         let (watched, ..) = tokio::join!(
@@ -139,8 +139,8 @@ impl Trial {
         request: R,
         take: impl Fn(R::Response),
     ) {
-        let call = async || match request.clone().call(to.clone()).await {
-            Ok(answer) => take(answer.into_inner()),
+        let call = async || match request.call(to.clone()).await {
+            Ok(answer) => take(answer),
             Err(status) => self.fail(format!("{name}: {}", format_status(&status))),
         };
         let mut calls = FuturesUnordered::new();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_proto::etcdserverpb::{
-    MemberListRequest, QuorateClusterMember, QuorateClusterRequest, QuorateClusterResize,
+    MemberListRequest, QuorateClusterMember, QuorateClusterRequest, QuorateClusterRetirement,
     QuorateClusterStatus,
 };
 use tokio::time::{Instant, sleep};
@@ -39,20 +39,19 @@ pub(super) async fn run(
         [name] if !name.is_empty() => name,
         _ => return Err(Failure::usage("retire needs one of the names in `cluster status`")),
     };
-    let (client, mut request) = (connect(session).await?, QuorateClusterResize::default());
+    let (client, mut request) = (connect(session).await?, QuorateClusterRetirement::default());
+    (request.name, request.undo) = (name.clone(), args.undo);
     if args.undo {
         let known = status(&client, session).await?;
         if !known.retired.contains(name) && member_called(&known, name).is_none() {
             return Err(Failure::new(format!("{name:?} is not retired; see `cluster status`")));
         }
-        request.readmit.clone_from(name);
         return client.send(session.within(), &request).await.map_err(explain_refusal);
     }
     let deadline = Instant::now() + args.wait;
     await_spare(&client, session, name, deadline.min(Instant::now() + ARRIVAL_MAX)).await?;
     // The spare may have come after the first list of members.
     let client = connect(session).await?;
-    request.retire.clone_from(name);
     let mut last = client.send(session.within(), &request).await.map_err(explain_refusal)?;
     let mut shown = String::new();
     while member_called(&last, name).is_some() {
@@ -136,8 +135,7 @@ fn unfinished(name: &str, last: &QuorateClusterStatus) -> Failure {
 
 fn explain_refusal(error: CallError) -> Failure {
     match error {
-        // An earlier release sees a request for 0 voters.
-        CallError::Refused(status) if status.message().starts_with("a cluster has 1 to") => {
+        CallError::Refused(status) if status.code() == Code::Unimplemented => {
             Failure::new("a member runs an earlier release; upgrade all members first")
         }
         CallError::Refused(status) if status.code() == Code::FailedPrecondition => {
