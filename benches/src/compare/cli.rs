@@ -22,6 +22,9 @@ pub(crate) struct Args {
     /// folder, then `etcd` on PATH]
     #[arg(long)]
     pub(crate) etcd: Option<PathBuf>,
+    /// The folder with ZooKeeper's jars, which `mvn -f benches/zookeeper` fills
+    #[arg(long, default_value = "target/zookeeper")]
+    pub(crate) zookeeper: PathBuf,
     /// Number of members; several numbers are measured one after the other
     #[arg(long, value_delimiter = ',', default_value = "1",
         value_parser = clap::value_parser!(u8).range(1..=7))]
@@ -115,9 +118,15 @@ pub(crate) enum Flavour {
     /// Answers from constants with Quorate's own HTTP server, and syncs writes.
     #[value(alias = "door")]
     Baseline,
+    /// Serves only the row `zookeeper`, with three members.
+    Zookeeper,
 }
 
 impl Flavour {
+    pub(crate) const fn speaks_grpc(self) -> bool {
+        !matches!(self, Self::Zookeeper)
+    }
+
     /// Whether the server answers from constants and stores nothing.
     pub(crate) const fn is_floor(self) -> bool {
         matches!(self, Self::Floor | Self::Baseline)
@@ -129,6 +138,7 @@ impl Flavour {
             Self::Etcd => "etcd",
             Self::Floor => "floor",
             Self::Baseline => "baseline",
+            Self::Zookeeper => "zookeeper",
         }
     }
 }

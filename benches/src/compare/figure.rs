@@ -40,6 +40,7 @@ metrics! {
     Pause "pause_ms" "longest above p99, ms";
     Seconds "seconds" "seconds";
     RssMib "rss_mib" "resident, MiB";
+    AnonymousMib "anonymous_mib" "anonymous, MiB";
     Growth "rss_growth_mib" "resident growth, MiB";
     DiskMib "disk_mib" "on disk, MiB";
     Written "written_bytes" "disk bytes for each";

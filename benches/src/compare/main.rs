@@ -1,5 +1,5 @@
-//! Compares Quorate with a real etcd, and with two servers that answer from constants, on this
-//! machine and under the same load.
+//! Compares Quorate with a real etcd, with ZooKeeper, and with two servers that answer from
+//! constants, on this machine and under the same load.
 //!
 //! ```text
 //!                   round 1                 round 2
@@ -19,6 +19,7 @@ mod cli;
 mod data;
 mod figure;
 mod floor;
+mod lean_client;
 mod measure;
 mod paced;
 mod page;
@@ -29,6 +30,7 @@ mod servers;
 mod sizes;
 mod strain;
 mod table;
+mod zookeeper;
 
 use std::fs;
 use std::io::Write;

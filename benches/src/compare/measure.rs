@@ -83,7 +83,16 @@ pub(crate) fn parse_cpu_ticks(stat: &str) -> Option<u64> {
 
 /// Resident memory in KiB from `/proc/<pid>/status`.
 pub(crate) fn parse_rss_kib(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    parse_kib(status, "VmRSS:")
+}
+
+/// The part of the resident memory that no file backs, so that the system cannot take it back.
+pub(crate) fn parse_anonymous_kib(status: &str) -> Option<u64> {
+    parse_kib(status, "RssAnon:")
+}
+
+fn parse_kib(status: &str, name: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim().strip_suffix("kB")?.trim().parse().ok()
 }
 

@@ -37,6 +37,9 @@ pub(crate) fn run(mut args: Args) -> Outcome<()> {
     }
     (args.members, args.servers) =
         (vec![1, 3], vec![Flavour::Quorate, Flavour::Etcd, Flavour::Floor]);
+    if args.wants(Row::Zookeeper) {
+        args.servers.push(Flavour::Zookeeper);
+    }
     figures.retain(|figure| !args.wants(figure.row));
     figures.extend(crate::compare(&args, is_needed)?);
     let saved = table::to_csv(&figures);
@@ -93,17 +96,19 @@ fn table_rows(table: &Table, lines: &[Line]) -> Outcome<Vec<Vec<String>>> {
                     lines,
                     (table.members, row, case, if is_lag { Metric::Lag99 } else { metric }),
                 )?;
-                let ratio = line
-                    .ratio_to(Flavour::Etcd)
-                    .filter(|it| server == Flavour::Quorate && *it > 0.0);
+                let ratio =
+                    line.ratio_to(row.rival()).filter(|it| server == Flavour::Quorate && *it > 0.0);
                 Some(
                     show(line, server)?
                         + &ratio.map(|it| format!(" ({}x)", round(it))).unwrap_or_default(),
                 )
             };
             cell(&table.columns[0]).ok_or(format!("{} has no figure of {case}", server.name()))?;
-            let head =
-                if server == Flavour::Quorate { [title, "Quorate"] } else { ["", server.name()] };
+            let head = match server {
+                Flavour::Quorate => [title, "Quorate"],
+                Flavour::Zookeeper => ["", "ZooKeeper"],
+                _ => ["", server.name()],
+            };
             let cells = table.columns.iter().map(|column| cell(column).unwrap_or_default());
             rows.push(head.map(str::to_owned).into_iter().chain(cells).collect());
         }

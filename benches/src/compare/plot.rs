@@ -236,7 +236,7 @@ fn draw_curves(area: &Area<'_>, caption: &str, axes: Axes, curves: &[Curve]) -> 
 fn draw_curve(chart: &mut Chart<'_, '_>, flavour: Flavour, points: &[(f64, f64)]) -> Outcome<()> {
     let colour = match flavour {
         Flavour::Quorate => FINE,
-        Flavour::Etcd => WORSE,
+        Flavour::Etcd | Flavour::Zookeeper => WORSE,
         Flavour::Floor => OTHER,
         Flavour::Baseline => FAINT,
     };

@@ -2,6 +2,7 @@
 
 use clap::ValueEnum;
 
+use crate::cli::Flavour;
 use crate::figure::Metric;
 
 macro_rules! rows {
@@ -41,6 +42,9 @@ rows! {
     Connections "500 clients with a connection each" "W18";
     Kubernetes "a load like that of Kubernetes" "W19";
     TlsPuts "puts with mutual TLS";
+    WatchedPuts "puts with mutual TLS and watchers";
+    SmallStore "memory of a small store under puts";
+    Zookeeper "beside ZooKeeper";
     Failover "writes while the leader fails";
     Overwrites "overwrites of a large store";
     Slow "one disk with 50 ms for each fsync";
@@ -51,6 +55,11 @@ impl Row {
     /// Its name in tables and files.
     pub(crate) fn label(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// The server by whose figures Quorate's are divided.
+    pub(crate) fn rival(self) -> Flavour {
+        if self == Self::Zookeeper { Flavour::Zookeeper } else { Flavour::Etcd }
     }
 
     /// The targets of this row.
@@ -103,6 +112,9 @@ impl Row {
                 least(Rate, 3.5).of("put/64"),
                 most(RssMib, 0.8).of("4 KiB/64"),
             ],
+            Self::WatchedPuts => vec![most(Cpu, 0.5)],
+            Self::SmallStore => vec![most(Metric::AnonymousMib, 0.7)],
+            Self::Zookeeper => vec![most(Cpu, 0.7), least(Rate, 1.2)],
             Self::Failover => vec![
                 most(Metric::Gap, 0.05).of("SIGKILL"),
                 most(Metric::Gap, 0.4).of("SIGSTOP"),
@@ -133,7 +145,7 @@ pub(crate) struct Must {
 /// The limit of a target.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Bound {
-    /// Quorate's figure divided by etcd's.
+    /// Quorate's figure divided by its rival's.
     RatioAtMost(f64),
     RatioAtLeast(f64),
     /// Quorate's figure itself.

@@ -18,8 +18,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::cli::{Args, Flavour};
-use crate::measure::{parse_cpu_ticks, parse_rss_kib, parse_written_bytes};
-use crate::{Outcome, block_on};
+use crate::measure::{parse_anonymous_kib, parse_cpu_ticks, parse_rss_kib, parse_written_bytes};
+use crate::{Outcome, block_on, zookeeper};
 
 /// The line that a server logs when it serves.
 pub(crate) const READY: &str = "ready to serve client requests";
@@ -44,6 +44,7 @@ pub(crate) fn find_programs(args: &Args) -> Outcome<Vec<Program>> {
             Flavour::Quorate => find_quorate(args)?,
             Flavour::Etcd => find_etcd(args)?,
             Flavour::Floor | Flavour::Baseline => this.clone(),
+            Flavour::Zookeeper => args.zookeeper.clone(),
         };
         let version = read_version(*flavour, &path)?;
         programs.push(Program { flavour: *flavour, path, version });
@@ -82,6 +83,7 @@ fn read_version(flavour: Flavour, path: &Path) -> Outcome<String> {
         Flavour::Baseline => {
             return Ok("the same with quorate's HTTP server and synced writes".into());
         }
+        Flavour::Zookeeper => return zookeeper::version(path),
         Flavour::Quorate | Flavour::Etcd => {}
     }
     let output = Command::new(path).arg("--version").output().map_err(|error| {
@@ -135,6 +137,13 @@ impl Cluster {
         let secure = if has_tls { write_certificates(dir.path())? } else { Secure::default() };
         let (mut commands, mut disks) = (Vec::new(), Vec::new());
         for (number, (client, tls)) in client_addrs.iter().zip(&tls_addrs).enumerate() {
+            if flavour == Flavour::Zookeeper {
+                let ports = |at: usize| [client_addrs[at], peers[at], tls_addrs[at]];
+                let all: Vec<_> = (0..members).map(ports).collect();
+                let data = data_dir(dir.path(), number);
+                commands.push(zookeeper::member(&program.path, number, &all, &data)?);
+                continue;
+            }
             let mut command = Command::new(&program.path);
             let listen = format!("--listen-client-urls=http://{client}");
             let flags = member_flags(number, &client_addrs, &peers, dir.path());
@@ -217,9 +226,30 @@ impl Cluster {
         Ok(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
     }
 
+    /// The part of that time which the threads of Java's compilers have taken.
+    pub(crate) fn compiling_seconds(&self) -> Outcome<f64> {
+        let mut ticks = 0;
+        for child in &self.children {
+            for thread in fs::read_dir(format!("/proc/{}/task", child.0.id()))? {
+                // The thread may have ended.
+                let stat = fs::read_to_string(thread?.path().join("stat")).unwrap_or_default();
+                ticks +=
+                    parse_cpu_ticks(&stat).filter(|_| stat.contains(" CompilerThr")).unwrap_or(0);
+            }
+        }
+        if ticks == 0 && self.flavour == Flavour::Zookeeper {
+            return Err("cannot tell whether this Java is warm; use one with HotSpot".into());
+        }
+        Ok(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
+    }
+
     /// Resident memory of all members.
     pub(crate) fn rss_kib(&self) -> Outcome<u64> {
         self.sum_over_members("status", parse_rss_kib)
+    }
+
+    pub(crate) fn anonymous_kib(&self) -> Outcome<u64> {
+        self.sum_over_members("status", parse_anonymous_kib)
     }
 
     /// Allocated disk space of all members, in bytes.
@@ -268,11 +298,7 @@ impl Cluster {
     fn wait_until_ready(&mut self) -> Outcome<()> {
         let deadline = Instant::now() + READY_WITHIN;
         for number in 0..self.children.len() {
-            loop {
-                let log = fs::read(self.log_path(number))?;
-                if String::from_utf8_lossy(&log).contains(READY) {
-                    break;
-                }
+            while !self.serves(number)? {
                 let has_exited = self.children[number].0.try_wait()?.is_some();
                 if has_exited || Instant::now() > deadline {
                     return Err(self.describe_death(number).into());
@@ -281,6 +307,13 @@ impl Cluster {
             }
         }
         Ok(())
+    }
+
+    fn serves(&self, number: usize) -> Outcome<bool> {
+        Ok(match self.flavour {
+            Flavour::Zookeeper => zookeeper::leads(self.client_addrs[number]).is_some(),
+            _ => String::from_utf8_lossy(&fs::read(self.log_path(number))?).contains(READY),
+        })
     }
 
     fn describe_death(&self, number: usize) -> String {
@@ -293,8 +326,12 @@ impl Cluster {
 
     /// Index of the current leader's address.
     pub(crate) fn leader(&self) -> Outcome<usize> {
-        for number in 0..self.client_addrs.len() {
-            if block_on(async { Ok(self.target()?.leads(number).await?) })? {
+        for (number, address) in self.client_addrs.iter().enumerate() {
+            let leads = match self.flavour {
+                Flavour::Zookeeper => zookeeper::leads(*address) == Some(true),
+                _ => block_on(async { Ok(self.target()?.leads(number).await?) })?,
+            };
+            if leads {
                 return Ok(number);
             }
         }

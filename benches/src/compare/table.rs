@@ -16,7 +16,7 @@ pub(crate) struct Line {
     pub(crate) case: String,
     pub(crate) metric: Metric,
     /// In the order of the variants of [`Flavour`].
-    medians: [Option<f64>; 4],
+    medians: [Option<f64>; 5],
 }
 
 impl Line {
@@ -46,7 +46,7 @@ impl Line {
 
     /// Whether the target is reached; `None` if there is none or a figure is missing.
     pub(crate) fn is_met(&self) -> Option<bool> {
-        self.must()?.is_met(self.median(Flavour::Quorate), self.ratio_to(Flavour::Etcd))
+        self.must()?.is_met(self.median(Flavour::Quorate), self.ratio_to(self.row.rival()))
     }
 }
 
@@ -98,10 +98,14 @@ pub(crate) fn to_text(lines: &[Line], heading: &str) -> String {
     text + &verdict(lines)
 }
 
+fn columns(row: Row) -> [Flavour; 4] {
+    [Flavour::Quorate, row.rival(), Flavour::Floor, Flavour::Baseline]
+}
+
 fn push_row_head(text: &mut String, row: Row) {
     let title = format!("{}  {}", row.label(), row.title());
-    let [a, b, c, d, e, f, g] =
-        ["quorate", "etcd", "floor", "baseline", "q/etcd", "q/base", "must"];
+    let [a, b, c, d] = columns(row).map(Flavour::name);
+    let [e, f, g] = [&format!("q/{b:.4}"), "q/base", "must"];
     let _ = writeln!(text, "\n{title:58} {a:>10} {b:>10} {c:>10} {d:>10} {e:>8} {f:>8}  {g}");
 }
 
@@ -115,9 +119,10 @@ fn push_line(text: &mut String, line: &Line) {
         format!("{:9} {word}", must.describe())
     });
     let (case, title) = (&line.case, line.metric.title());
-    let medians = line.medians.map(|median| format!("{:>10}", figure(median))).join(" ");
-    let [etcd, baseline] = [Flavour::Etcd, Flavour::Baseline].map(|it| times(line.ratio_to(it)));
-    let written = format!("  {case:33} {title:22} {medians} {etcd:>8} {baseline:>8}  {must}");
+    let medians = columns(line.row).map(|it| format!("{:>10}", figure(line.median(it)))).join(" ");
+    let [rival, baseline] =
+        [line.row.rival(), Flavour::Baseline].map(|it| times(line.ratio_to(it)));
+    let written = format!("  {case:33} {title:22} {medians} {rival:>8} {baseline:>8}  {must}");
     let _ = writeln!(text, "{}", written.trim_end());
 }
 
@@ -220,7 +225,7 @@ mod tests {
         let metrics: Vec<Metric> = lines.iter().map(|line| line.metric).collect();
         assert_eq!(metrics, [Metric::Cpu, Metric::Rate]);
         assert!((lines[0].ratio_to(Flavour::Etcd).unwrap() - 0.2).abs() < 1e-9);
-        assert_eq!(lines[1].medians, [Some(25_000.0), Some(20_000.0), None, None]);
+        assert_eq!(lines[1].medians, [Some(25_000.0), Some(20_000.0), None, None, None]);
         assert_eq!(lines[1].ratio_to(Flavour::Baseline), None);
         assert_eq!((lines[0].is_met(), lines[1].is_met()), (Some(true), Some(false)));
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! body ── one message in one frame, uncompressed ──> checked, decoded, answered, encoded
-//!   └──── anything else ──> tonic's server decodes it from its first byte; then the same
+//!   └──── anything else ──> tonic's server receives it from its first byte; then the same
 //! ```
 //!
 //! Invariants

@@ -1,6 +1,6 @@
 //! The contents of the tables that `compare page` writes.
 
-use crate::cli::Flavour::{self, Etcd, Floor, Quorate};
+use crate::cli::Flavour::{self, Etcd, Floor, Quorate, Zookeeper};
 use crate::figure::Metric::{self, Cpu, Gap, P50, P99, Rate, RssMib};
 use crate::row::Row;
 
@@ -65,6 +65,41 @@ pub(super) const TABLES: &[Table] = &[
             (Row::TlsPuts, "put/64", "put, 64 clients"),
             (Row::TlsPuts, "put of 4 KiB/64", "put of 4 KiB, 64 clients"),
         ],
+        ..THREE_MEMBERS
+    },
+    Table {
+        name: "watched",
+        group: "watched",
+        cases: &[
+            (Row::WatchedPuts, "put/1", "put, 1 client"),
+            (Row::WatchedPuts, "1000 puts a second", "1,000 puts a second"),
+        ],
+        columns: &[
+            (Rate, "Operations/s"),
+            (Cpu, "Server CPU for each, us"),
+            (P50, "p50, ms"),
+            (Metric::Lag99, "p99 from call to event, ms"),
+        ],
+        ..THREE_MEMBERS
+    },
+    Table {
+        name: "zookeeper",
+        group: "zookeeper",
+        servers: &[Quorate, Zookeeper],
+        cases: &[
+            (Row::Zookeeper, "put/1", "put, 1 client"),
+            (Row::Zookeeper, "put/64", "put, 64 connections"),
+            (Row::Zookeeper, "puts in transactions/64", "puts in transactions of 64"),
+            (Row::Zookeeper, "fresh get/64", "fresh get, 64 connections"),
+            (Row::Zookeeper, "stale get/64", "get that may be stale, 64 connections"),
+        ],
+        ..THREE_MEMBERS
+    },
+    Table {
+        name: "small store",
+        group: "small store",
+        cases: &[(Row::SmallStore, "put/64", "put, 64 clients")],
+        columns: &[(RssMib, "Memory, MiB"), (Metric::AnonymousMib, "Anonymous memory, MiB")],
         ..THREE_MEMBERS
     },
     Table {

@@ -96,6 +96,13 @@ pub(super) fn run_load(run: &mut Run<'_>) -> Outcome<()> {
     run_cases(run, [of_kind(Kind::Get), of_kind(Kind::Put)].concat())
 }
 
+/// Runs puts on a store that nobody has read, so that no cache is filled.
+pub(super) fn run_small_store(run: &mut Run<'_>) -> Outcome<()> {
+    let cluster = run.start()?;
+    Fill::all(data::keys(run.sizes().keys), VALUE_BYTES).run(&cluster)?;
+    of(Row::SmallStore, Kind::Put, 64).measure(run, &cluster)
+}
+
 fn run_cases(run: &mut Run<'_>, cases: Vec<Case>) -> Outcome<()> {
     let (cluster, sizes) = (run.start()?, run.sizes());
     std::thread::sleep(SETTLED_AFTER);

@@ -20,6 +20,7 @@ mod upkeep;
 mod values;
 mod versions;
 mod watches;
+mod zookeeper;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,21 +56,34 @@ type Measure = fn(&mut Run<'_>) -> Outcome<()>;
 
 /// All groups, the shortest first.
 pub(crate) const GROUPS: &[Group] = &[
-    Group { is_for: |_| true, ..short("basic", basic::ROWS, basic::run) },
+    Group { is_for: Flavour::speaks_grpc, ..short("basic", basic::ROWS, basic::run) },
     Group {
         // A quick run leaves the load curve out.
         is_possible: |args, _| !args.quick || args.rows.contains(&Row::Load),
-        is_for: |_| true,
+        is_for: Flavour::speaks_grpc,
         ..short("load", &[Row::Load], basic::run_load)
     },
     short("pages", &[Row::PagedList], pages::run),
-    Group { is_for: |_| true, ..short("connections", &[Row::Connections], connections::run) },
+    Group {
+        is_for: Flavour::speaks_grpc,
+        ..short("connections", &[Row::Connections], connections::run)
+    },
     short("kubernetes", &[Row::Kubernetes], kubernetes::run),
-    Group { is_for: |_| true, ..short("values", &[Row::LargeValues], values::run) },
+    Group { is_for: Flavour::speaks_grpc, ..short("values", &[Row::LargeValues], values::run) },
     Group {
         is_possible: |_, members| members == 3,
-        is_for: |flavour| flavour != Flavour::Baseline,
+        is_for: |flavour| matches!(flavour, Flavour::Quorate | Flavour::Etcd | Flavour::Floor),
         ..short("tls", &[Row::TlsPuts], tls::run)
+    },
+    Group {
+        is_possible: |_, members| members == 3,
+        ..short("watched", &[Row::WatchedPuts], tls::run_watched)
+    },
+    short("small store", &[Row::SmallStore], basic::run_small_store),
+    Group {
+        is_possible: |_, members| members == 3,
+        is_for: |flavour| matches!(flavour, Flavour::Quorate | Flavour::Zookeeper),
+        ..short("zookeeper", &[Row::Zookeeper], zookeeper::run)
     },
     Group {
         is_possible: |_, members| members == 3,
@@ -104,9 +118,10 @@ pub(crate) const GROUPS: &[Group] = &[
     },
 ];
 
-/// A group for servers that store keys.
+/// A group for Quorate and etcd.
 const fn short(name: &'static str, rows: &'static [Row], run: Measure) -> Group {
-    Group { name, rows, is_long: false, is_possible: |_, _| true, is_for: |it| !it.is_floor(), run }
+    let is_for = |flavour| matches!(flavour, Flavour::Quorate | Flavour::Etcd);
+    Group { name, rows, is_long: false, is_possible: |_, _| true, is_for, run }
 }
 
 const fn long(name: &'static str, rows: &'static [Row], run: Measure) -> Group {
@@ -233,6 +248,7 @@ impl Run<'_> {
     fn note_rss(&mut self, row: Row, case: &str, cluster: &Cluster) -> Outcome<()> {
         let resident = mib(cluster.rss_kib()?);
         self.note(row, case, Metric::RssMib, resident);
+        self.note(row, case, Metric::AnonymousMib, mib(cluster.anonymous_kib()?));
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Puts to three members with mutual TLS, from a light load to a full one.
 
-use quorate_tools::bench::RunLimits;
+use quorate_tools::bench::watch::{EVENTS, Fan, PUTS, Watched};
+use quorate_tools::bench::{Load, RunLimits};
 
 use super::Run;
 use crate::figure::Metric;
@@ -39,6 +40,31 @@ pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
         let seen = window(&cluster, limits, |it| data::drive_calls(&target, &load, it, puts))?;
         run.note_window(Row::TlsPuts, name, &seen, &seen.tracks[0])?;
         run.note_rss(Row::TlsPuts, name, &cluster)?;
+    }
+    Ok(())
+}
+
+/// Runs the two light loads beside a watcher of all keys at each member.
+pub(super) fn run_watched(run: &mut Run<'_>) -> Outcome<()> {
+    for &(name, clients, value_bytes, rate) in &CASES[..2] {
+        let cluster = run.start_with(Setup::MutualTls)?;
+        run.show(name);
+        let (members, (key, range_end)) = (usize::from(run.members), data::all_keys());
+        let fan = Fan {
+            streams: members,
+            watches: 1,
+            watched: Watched::Range(key, range_end),
+            keys: data::keys(run.sizes().keys),
+            prev_kv: false,
+            value_bytes,
+            is_closed: false,
+        };
+        // Each thread writes to one member.
+        let (target, load) = (cluster.target()?, Load::new(clients, members, clients.min(members)));
+        let limits = RunLimits { rate, ..run.limits() };
+        let seen = window(&cluster, limits, |it| fan.drive(&target, &load, it))?;
+        run.note_window(Row::WatchedPuts, name, &seen, &seen.tracks[PUTS])?;
+        run.note(Row::WatchedPuts, name, Metric::Lag99, seen.tracks[EVENTS].micros_at(0.99));
     }
     Ok(())
 }

@@ -1,0 +1,32 @@
+<!-- `mvn -f benches/zookeeper` copies ZooKeeper to target/zookeeper/, where `compare` finds it. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>quorate</groupId>
+  <artifactId>compared-zookeeper</artifactId>
+  <version>1</version>
+  <packaging>pom</packaging>
+  <properties>
+    <outputDirectory>${project.basedir}/../../target/zookeeper</outputDirectory>
+  </properties>
+  <dependencies>
+    <dependency>
+      <groupId>org.apache.zookeeper</groupId>
+      <artifactId>zookeeper</artifactId>
+      <version>3.9.5</version>
+    </dependency>
+    <!-- Only the server needs these two, so ZooKeeper does not bring them. -->
+    <dependency>
+      <groupId>io.dropwizard.metrics</groupId>
+      <artifactId>metrics-core</artifactId>
+      <version>4.1.12.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.xerial.snappy</groupId>
+      <artifactId>snappy-java</artifactId>
+      <version>1.1.10.5</version>
+    </dependency>
+  </dependencies>
+  <build>
+    <defaultGoal>dependency:copy-dependencies</defaultGoal>
+  </build>
+</project>
