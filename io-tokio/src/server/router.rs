@@ -102,14 +102,14 @@ impl<G, P: HttpResponder> Port<G, P> {
         }
         let path = request.uri().path();
         if let Some(etcd) = self.etcd.as_ref().filter(|_| EtcdPages::owns(path)) {
-            return Handler::Etcd(etcd).answer(request).await;
+            return Section::Etcd(etcd).answer(request).await;
         }
         match (&self.gateway, &self.console, &self.pages) {
             (Some(gateway), ..) if Gateway::owns(path) => {
-                Handler::Gateway(gateway).answer(request).await
+                Section::Gateway(gateway).answer(request).await
             }
             (_, Some(console), _) if Console::owns(path) => {
-                Handler::Console(console).answer(request).await
+                Section::Console(console).answer(request).await
             }
             (.., Some(pages)) => Box::pin(pages.answer(request)).await.map(Body::new),
             (.., None) => {
@@ -121,14 +121,14 @@ impl<G, P: HttpResponder> Port<G, P> {
     }
 }
 
-/// The large services of a port.
-enum Handler<'a> {
+/// The parts of a port that have paths of their own.
+enum Section<'a> {
     Etcd(&'a EtcdPages),
     Gateway(&'a Gateway),
     Console(&'a Console),
 }
 
-impl<'a> Handler<'a> {
+impl<'a> Section<'a> {
     /// Neither generic nor `async`, so that other crates with a port do not compile them again.
     fn answer(self, request: Request<Incoming>) -> BoxFuture<'a, Response<Body>> {
         match self {
