@@ -18,7 +18,7 @@ const FRAME_HEAD_BYTES: usize = 9;
 const FRAME_BYTES_MAX: usize = 16 << 10;
 /// A message begins with a flag for compression, and its length.
 const PREFIX_BYTES: usize = 5;
-/// What the server may send on a connection: more than any run needs.
+/// The server may send so many bytes on a connection. The client never grants more.
 const WINDOW_BYTES: u32 = 2_000_000_000;
 
 const DATA: u8 = 0;
