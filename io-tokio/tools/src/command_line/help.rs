@@ -165,6 +165,10 @@ impl Manual<'_> {
         if is_unknown_command && path.len() > 1 {
             return Reply { out: self.help(&path), ..Reply::default() };
         }
+        // `--help` is an ordinary flag here, so clap demands the operands beside it.
+        if error.kind() == ErrorKind::MissingRequiredArgument && asks_for_help(words) {
+            return Reply { out: self.help(&path), ..Reply::default() };
+        }
         let name = shown(&path);
         let err = if is_unknown_command {
             let word = context(error, ContextKind::InvalidSubcommand);
@@ -211,11 +215,17 @@ impl Manual<'_> {
             }
             (ErrorKind::MissingRequiredArgument, _) => {
                 let missing = error.get(ContextKind::InvalidArg).map(ToString::to_string);
-                format!("missing argument: {}", missing.unwrap_or_default())
+                // Most names of operands have brackets already, and clap adds its own.
+                let missing = missing.unwrap_or_default().replace("<<", "<").replace(">>", ">");
+                format!("missing argument: {missing}")
             }
             _ => unreadable(words, error),
         }
     }
+}
+
+fn asks_for_help(words: &[OsString]) -> bool {
+    words.iter().take_while(|word| *word != "--").any(|word| word == "--help" || word == "-h")
 }
 
 /// Says why words cannot be parsed, except for errors in a flag's value.

@@ -26,6 +26,27 @@ fn ctl_runs_by_program_name_or_as_a_subcommand() {
 }
 
 #[test]
+fn every_command_shows_its_help_without_operands() {
+    let root = root();
+    let mut commands = vec![(vec!["ctl"], &root)];
+    while let Some((path, command)) = commands.pop() {
+        for flag in ["--help", "-h"] {
+            let words = os(&[&path[..], &[flag]].concat());
+            let reply = match root.clone().try_get_matches_from(&words) {
+                Ok(matches) => run(&root, &matches, &words).unwrap(),
+                Err(error) => manual::of(&root).complain(&words[1..], &error),
+            };
+            assert!(reply.code == 0 && reply.out.contains("Usage:"), "{words:?}: {reply:?}");
+        }
+        for below in command.get_subcommands() {
+            commands.push(([&path[..], &[below.get_name()]].concat(), below));
+        }
+    }
+    let refusal = usage_error(&["cluster", "rollout"]).err;
+    assert!(refusal.starts_with("Error: missing argument: <statefulset>\n"), "{refusal}");
+}
+
+#[test]
 fn flags_stand_anywhere_and_the_last_one_counts() {
     for words in [
         &["ctl", "get", "a", "--prefix", "b", "-wjson", "--limit=5", "--limit", "7"][..],
