@@ -49,6 +49,9 @@ use servers::Program;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+const NOTHING_TO_MEASURE: &str = "these --rows need other --servers or --members. For example, \
+    the row zookeeper needs --members 3, and is the only row of that server";
+
 type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 fn main() -> Outcome<()> {
@@ -97,6 +100,14 @@ fn compare(args: &Args, is_needed: fn(&Group, Flavour, u8) -> bool) -> Outcome<V
     fs::create_dir_all(args.out_dir())?;
     let mut runs = plan(args, &programs);
     runs.retain(|(group, program, members, _)| is_needed(group, program.flavour, *members));
+    if runs.is_empty() {
+        return Err(NOTHING_TO_MEASURE.into());
+    }
+    for row in &args.rows {
+        if !runs.iter().any(|(group, ..)| group.rows.contains(row)) {
+            eprintln!("{} is left out: it needs other --servers or --members", row.label());
+        }
+    }
     let bar = progress(runs.len() as u64);
     let (mut figures, mut failures) = (Vec::new(), Vec::new());
     for (group, program, members, round) in runs {
@@ -177,4 +188,21 @@ fn heading(args: &Args, programs: &[Program], failures: &[String]) -> String {
     }
     failures.iter().for_each(|failure| text.push_str(&format!("{failure}\n")));
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_selection_fails_instead_of_showing_an_earlier_run() {
+        let out = tempfile::tempdir().unwrap();
+        fs::write(out.path().join("summary.txt"), "an earlier run").unwrap();
+        let common = ["compare", "--servers=floor", "--out", out.path().to_str().unwrap()];
+        for flags in [["--rows=tls-puts", "--members=1"], ["--rows=zookeeper", "--members=3"]] {
+            let args = Args::parse_from(common.iter().chain(&flags));
+            let error = compare(&args, |_, _, _| true).err().map(|error| error.to_string());
+            assert_eq!(error.as_deref(), Some(NOTHING_TO_MEASURE));
+        }
+    }
 }

@@ -42,7 +42,7 @@ use crate::sizes::Sizes;
 pub(crate) struct Group {
     pub(crate) name: &'static str,
     /// The rows to which it contributes.
-    rows: &'static [Row],
+    pub(crate) rows: &'static [Row],
     /// Whether one round is the default, because filling the server takes longer than measuring it.
     pub(crate) is_long: bool,
     /// Whether it makes sense with these flags and this number of members.
