@@ -90,7 +90,7 @@ impl Backlog {
     pub(super) fn give_up(&mut self, why: &str) {
         let older = self.held.len().saturating_sub(1);
         let saved = core::mem::take(&mut self.saved);
-        let held = self.held.drain(..older).map(|it| it.name);
+        let held = self.held.drain(..older).map(|held| held.name);
         let Some(newest) = saved.keys().copied().chain(held).max_by_key(Name::index) else {
             return;
         };
@@ -102,7 +102,7 @@ impl Backlog {
 
     /// Drops the segments of a timeline that a copy of the cluster writes.
     pub(super) fn leave(&mut self, timeline: Timeline) {
-        self.held.retain(|it| it.name.timeline != timeline);
+        self.held.retain(|held| held.name.timeline != timeline);
         let left = self.saved.extract_if(.., |name, _| name.timeline == timeline);
         for (name, (bytes, _)) in left {
             self.saved_bytes -= bytes;
@@ -134,11 +134,11 @@ impl Backlog {
     /// When the oldest change that waits was applied.
     pub(super) fn since(&self) -> Option<Time> {
         let saved = self.saved.values().next().map(|(_, since)| *since);
-        saved.into_iter().chain(self.held.front().map(|it| it.since)).min()
+        saved.into_iter().chain(self.held.front().map(|oldest| oldest.since)).min()
     }
 
     fn held_bytes(&self) -> u64 {
-        self.held.iter().map(|it| it.bytes).sum()
+        self.held.iter().map(|held| held.bytes).sum()
     }
 
     pub(super) fn poll_upload(&mut self, now: Time) -> Option<Work> {
@@ -146,7 +146,11 @@ impl Backlog {
             return None;
         }
         let saved = self.saved.keys().next().map(|name| Work::Upload(*name, None));
-        let held = || self.held.front().map(|it| Work::Upload(it.name, Some(Arc::clone(&it.body))));
+        let held = || {
+            self.held
+                .front()
+                .map(|oldest| Work::Upload(oldest.name, Some(Arc::clone(&oldest.body))))
+        };
         let work = saved.or_else(held);
         self.is_uploading = work.is_some();
         work
@@ -157,23 +161,32 @@ impl Backlog {
         if self.is_disk_busy {
             return None;
         }
-        let work = if !self.has_searched {
-            Work::FindBacklog
-        } else if !self.discards.is_empty() {
-            Work::Discard(core::mem::take(&mut self.discards))
-        } else {
-            let is_urgent = is_urgent || self.held_bytes() > MEMORY_AIM * self.segment_bytes;
-            let is_due = |it: &&Held| !self.has_given_up && (is_urgent || it.cut_at + LATE <= now);
-            let oldest = self.held.front().filter(is_due)?;
-            Work::Save(oldest.name, Arc::clone(&oldest.body))
-        };
+        let work = self.next_disk_work(now, is_urgent)?;
         self.is_disk_busy = true;
         Some(work)
     }
 
+    fn next_disk_work(&mut self, now: Time, is_urgent: bool) -> Option<Work> {
+        if !self.has_searched {
+            return Some(Work::FindBacklog);
+        }
+        if !self.discards.is_empty() {
+            return Some(Work::Discard(core::mem::take(&mut self.discards)));
+        }
+        // No base would lead to the segment.
+        if self.has_given_up {
+            return None;
+        }
+        let oldest = self.held.front()?;
+        let is_late = oldest.cut_at + LATE <= now;
+        let needs_memory = self.held_bytes() > MEMORY_AIM * self.segment_bytes;
+        let is_due = is_urgent || is_late || needs_memory;
+        is_due.then(|| Work::Save(oldest.name, Arc::clone(&oldest.body)))
+    }
+
     pub(super) fn poll_timeout(&self, may_upload: bool) -> Option<Time> {
         let may_save = !self.is_disk_busy && !self.has_given_up;
-        let save = self.held.front().filter(|_| may_save).map(|it| it.cut_at + LATE);
+        let save = self.held.front().filter(|_| may_save).map(|oldest| oldest.cut_at + LATE);
         let may_upload =
             may_upload && self.has_searched && !self.is_uploading && self.since().is_some();
         save.into_iter().chain(self.retry_at.filter(|_| may_upload)).min()
@@ -196,7 +209,7 @@ impl Backlog {
                 return;
             }
         }
-        self.held.retain(|it| it.name != name);
+        self.held.retain(|held| held.name != name);
         if let Some((bytes, _)) = self.saved.remove(&name) {
             self.saved_bytes -= bytes;
             self.discards.push(name);
@@ -204,16 +217,19 @@ impl Backlog {
     }
 
     pub(super) fn on_found(&mut self, now: Time, found: Result<Vec<Object>, Fault>) {
-        (self.is_disk_busy, self.has_searched) = (false, true);
+        self.is_disk_busy = false;
+        self.has_searched = true;
         match found {
-            Ok(objects) => objects.iter().for_each(|it| self.note_saved(it.name, it.bytes, now)),
+            Ok(objects) => {
+                objects.iter().for_each(|saved| self.note_saved(saved.name, saved.bytes, now))
+            }
             Err(fault) => self.events.push(Event::Failed { what: "read the backlog", fault }),
         }
     }
 
     pub(super) fn on_saved(&mut self, name: Name, result: Result<u64, Fault>) {
         self.is_disk_busy = false;
-        match (result, self.held.pop_front_if(|it| it.name == name)) {
+        match (result, self.held.pop_front_if(|oldest| oldest.name == name)) {
             (Ok(bytes), Some(held)) => self.note_saved(name, bytes, held.since),
             // It was uploaded or dropped meanwhile.
             (_, None) => self.discards.push(name),

@@ -83,13 +83,14 @@ pub trait Bucket: BucketRead {
     /// Lists a folder item by item, in any order.
     fn visit(&self, folder: Folder, visit: &mut dyn FnMut(Listed<'_>)) -> Result<(), Fault> {
         let objects = self.list(folder.timeline())?.into_iter().map(Listed::Object);
-        objects.filter(|it| folder.has(it)).for_each(visit);
+        objects.filter(|listed| folder.has(listed)).for_each(visit);
         Ok(())
     }
 
     /// Lists the timelines that have a folder.
     fn timelines(&self) -> Result<Vec<Timeline>, Fault> {
-        let all: BTreeSet<Timeline> = self.list(None)?.iter().map(|it| it.name.timeline).collect();
+        let all: BTreeSet<Timeline> =
+            self.list(None)?.iter().map(|object| object.name.timeline).collect();
         Ok(all.into_iter().collect())
     }
 
@@ -122,7 +123,7 @@ impl Folder {
     pub fn path(self) -> Option<String> {
         match self {
             Self::Heartbeats(timeline) => Some(alloc::format!("{timeline}/{HEARTBEATS}")),
-            _ => self.timeline().map(|it| it.to_string()),
+            _ => self.timeline().map(|timeline| timeline.to_string()),
         }
     }
 
@@ -130,7 +131,7 @@ impl Folder {
     pub fn has(self, listed: &Listed<'_>) -> bool {
         match (self, listed) {
             (Self::All, _) => true,
-            (Self::Timeline(timeline), Listed::Object(it)) => it.name.timeline == timeline,
+            (Self::Timeline(timeline), Listed::Object(object)) => object.name.timeline == timeline,
             (_, Listed::Heartbeat(name, _)) => self.timeline() == Some(name.timeline),
             _ => false,
         }

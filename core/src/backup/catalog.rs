@@ -79,11 +79,26 @@ impl Span {
         self.segments.last().unwrap_or(&self.bases[0].parts[0])
     }
 
+    fn has(&self, bucket: &dyn BucketRead, position: Position) -> Result<bool, Fault> {
+        if position.index <= self.first().position.index {
+            return Ok(position == self.first().position);
+        }
+        let mut names = self.segments.iter().map(|segment| segment.name);
+        let Some(name) = names.find(|name| name.index() >= position.index) else {
+            return Ok(false);
+        };
+        if name.index() == position.index {
+            return Ok(name.last.position == position);
+        }
+        // After a merge, no name shows the position.
+        Ok(Body::read(bucket, &name)?.has(position))
+    }
+
     /// Whether the gap before it is one that the cluster has recorded.
     pub fn follows_gap(&self) -> bool {
         // Two bases of one entry are in no particular order.
         let mut first =
-            self.bases.iter().take_while(|it| it.point.position == self.first().position);
+            self.bases.iter().take_while(|base| base.point.position == self.first().position);
         first.any(|base| matches!(base.parts[0].name.kind, Kind::Part { follows_gap: true, .. }))
     }
 
@@ -94,7 +109,10 @@ impl Span {
 
     pub(super) fn route_to(&self, base: &Base, goal: Goal) -> Route {
         let index = base.point.position.index;
-        let later = self.segments.iter().filter(|it| it.name.index() > index && index < goal.until);
+        let later = self
+            .segments
+            .iter()
+            .filter(|segment| segment.name.index() > index && index < goal.until);
         let mut segments = Vec::new();
         for segment in later {
             segments.push(*segment);
@@ -113,7 +131,7 @@ impl Catalog {
         let mut faults = Vec::new();
         let bases = complete_bases(&objects, &mut faults);
         let mut starts: Vec<&Object> = objects.iter().collect();
-        starts.sort_by_key(|it| it.name.after());
+        starts.sort_by_key(|object| object.name.after());
         let mut walk = Walk { bucket, objects: &objects, starts, faults };
         let mut spans: Vec<Span> = Vec::new();
         let mut ends: BTreeMap<Position, usize> = BTreeMap::new();
@@ -129,7 +147,7 @@ impl Catalog {
                 spans[span].bases.push(base);
                 continue;
             }
-            let reached = segments.iter().map(|it| it.name.last).chain([base.point]);
+            let reached = segments.iter().map(|segment| segment.name.last).chain([base.point]);
             ends.extend(reached.map(|point| (point.position, spans.len())));
             spans.push(Span { bases: alloc::vec![base], segments });
         }
@@ -154,12 +172,12 @@ impl Catalog {
         objects.sort_unstable();
         let damaged: BTreeSet<&Name> = damage.iter().filter_map(Fault::object).collect();
         let mut usable = objects.clone();
-        usable.retain(|it| !damaged.contains(&it.name));
-        let replaced = merge::replaced(&usable).into_iter().flat_map(|it| it.parts);
+        usable.retain(|object| !damaged.contains(&object.name));
+        let replaced = merge::replaced(&usable).into_iter().flat_map(|merged| merged.parts);
         let replaced: BTreeSet<Name> = replaced.collect();
-        usable.retain(|it| !replaced.contains(&it.name));
+        usable.retain(|object| !replaced.contains(&object.name));
         let Self { spans, mut faults, .. } = Self::load(bucket, usable)?;
-        faults.retain(|it| it.object().is_none_or(|name| !damaged.contains(name)));
+        faults.retain(|fault| fault.object().is_none_or(|name| !damaged.contains(name)));
         faults.extend_from_slice(damage);
         // Damaged objects still prove that the cluster came further than the spans.
         Ok(Self { spans, objects, faults })
@@ -167,24 +185,17 @@ impl Catalog {
 
     /// The spans after which objects are missing although the cluster has not recorded a gap.
     pub fn before_losses(&self) -> impl Iterator<Item = &Span> {
-        self.spans.windows(2).filter(|it| !it[1].follows_gap()).map(|it| &it[0])
+        self.spans.windows(2).filter(|pair| !pair[1].follows_gap()).map(|pair| &pair[0])
     }
 
-    /// The span that has the entry at which an object ends. Merges hide its position, so unless a
-    /// name has that, the segment with the entry is read.
+    /// The span that has the entry at which an object ends.
     pub(super) fn span_of(
         &self,
         bucket: &dyn BucketRead,
         position: Position,
     ) -> Result<Option<&Span>, Fault> {
         for span in self.spans.iter().rev() {
-            let within = span.segments.iter().find(|it| it.name.index() >= position.index);
-            let has_it = match within.filter(|_| span.first().position.index < position.index) {
-                None => span.first().position == position,
-                Some(it) if it.name.index() == position.index => it.name.last.position == position,
-                Some(it) => Body::read(bucket, &it.name)?.has(position),
-            };
-            if has_it {
+            if span.has(bucket, position)? {
                 return Ok(Some(span));
             }
         }
@@ -195,9 +206,9 @@ impl Catalog {
     pub fn stranded(&self) -> Option<&Object> {
         let Some(end) = self.spans.last().map(Span::end) else { return self.objects.first() };
         // The parts of a base that is being written say nothing.
-        let is_newer = |it: &&Object| {
-            let is_whole = !matches!(it.name.kind, Kind::Part { is_last: false, .. });
-            is_whole && it.name.index() > end.name.index() && votes(it, end) >= 2
+        let is_newer = |object: &&Object| {
+            let is_whole = !matches!(object.name.kind, Kind::Part { is_last: false, .. });
+            is_whole && object.name.index() > end.name.index() && votes(object, end) >= 2
         };
         self.objects.iter().find(is_newer)
     }
@@ -214,7 +225,10 @@ impl Catalog {
                 Target::Revision(revision) => revision <= span.last().revision,
                 Target::Time(time_ms) => is_open || time_ms <= span.last().time_ms,
             };
-            let base = span.bases.iter().rfind(|base| is_reached && target.admits(base.point))?;
+            if !is_reached {
+                return None;
+            }
+            let base = span.bases.iter().rfind(|base| target.admits(base.point))?;
             Some(span.route(base, target))
         })
     }
@@ -238,7 +252,7 @@ fn complete_bases(objects: &[Object], faults: &mut Vec<Fault>) -> Vec<Base> {
         let part = |number| {
             let kind = Kind::Part { attempt, follows_gap, number, is_last: false };
             let name = Name { kind, ..object.name };
-            let found = objects[..end].binary_search_by_key(&name, |it| it.name);
+            let found = objects[..end].binary_search_by_key(&name, |other| other.name);
             found.map(|at| objects[at]).map_err(|_| Fault::Damaged(name, "it is missing".into()))
         };
         match (0..number).map(part).chain([Ok(*object)]).collect() {
@@ -261,24 +275,25 @@ struct Walk<'a> {
 impl Walk<'_> {
     /// The shortest segment that begins at this position.
     fn starting_at(&self, at: Position) -> Option<Object> {
-        let first = self.starts.get(self.starts.partition_point(|it| it.name.after() < Some(at)));
-        first.filter(|it| it.name.after() == Some(at)).map(|it| **it)
+        let earlier = self.starts.partition_point(|object| object.name.after() < Some(at));
+        let first = **self.starts.get(earlier)?;
+        (first.name.after() == Some(at)).then_some(first)
     }
 
     /// The segment with the entry after `at`. Of several, the one that ends first has the best
     /// times: it leads to those of the leader which committed the next entries.
     fn next(&mut self, at: Position) -> Result<Option<Object>, Fault> {
         let exact = self.starting_at(at);
-        let later = self.objects.partition_point(|it| it.name.index() <= at.index);
-        let end = exact.map_or(u64::MAX, |it| it.name.index());
-        for object in self.objects[later..].iter().take_while(|it| it.name.index() < end) {
+        let later = self.objects.partition_point(|object| object.name.index() <= at.index);
+        let end = exact.map_or(u64::MAX, |segment| segment.name.index());
+        for object in self.objects[later..].iter().take_while(|object| object.name.index() < end) {
             if object.name.after().is_none_or(|after| after.index >= at.index) {
                 continue;
             }
             // Without a successor, it is a part of the exact one, which is merged. A segment that
             // leads past the exact one is no successor: a later leader has taken it over.
             let successor = self.starting_at(object.name.last.position);
-            if exact.is_some() && successor.is_none_or(|it| it.name.index() > end) {
+            if exact.is_some() && successor.is_none_or(|successor| successor.name.index() > end) {
                 continue;
             }
             match Body::read(self.bucket, &object.name) {

@@ -20,7 +20,7 @@ use super::bucket::Fault;
 use super::interface::{Event, Settings};
 use super::job::{Upkeep, UpkeepOutcome};
 use super::name::{Name, Point, Timeline};
-use super::survey::{self, Findings};
+use super::survey::{self, Findings, Uploads};
 use super::tasks::{Task, Tasks};
 use crate::storage::StateRead;
 use crate::time::{Duration, Time};
@@ -134,11 +134,11 @@ impl Chain {
         if name.timeline == self.timeline {
             self.uploaded = Some(name.last);
             self.tasks.on_uploaded(now, &self.settings, *name, bytes);
-            self.segments_weight += self.weight((1, bytes));
+            self.segments_weight += self.weight(1, bytes);
         }
     }
 
-    fn weight(&self, (count, bytes): (u64, u64)) -> u64 {
+    fn weight(&self, count: u64, bytes: u64) -> u64 {
         bytes + count * (self.settings.segment_bytes / REQUEST_PART)
     }
 
@@ -148,13 +148,16 @@ impl Chain {
 
     fn is_base_due(&self) -> bool {
         let base_bytes = self.base_bytes.max(BASE_SEGMENTS_MIN * self.settings.segment_bytes);
-        let is_due = self.is_base_wanted || self.segments_weight > base_bytes;
-        self.is_broken() || self.coverage == Coverage::Whole && is_due
+        match self.coverage {
+            Coverage::Unknown => false,
+            Coverage::Broken | Coverage::Lost => true,
+            Coverage::Whole => self.is_base_wanted || self.segments_weight > base_bytes,
+        }
     }
 
     /// The newest point that a survey must find. A base after a gap may be ahead of the uploads.
     fn surveyed(&self) -> Option<Point> {
-        self.uploaded.max(self.base).filter(|it| it.position.index >= self.sound_from)
+        self.uploaded.max(self.base).filter(|point| point.position.index >= self.sound_from)
     }
 
     /// Whether a base has begun, and waits for the segments that lead to it.
@@ -166,7 +169,8 @@ impl Chain {
     /// Frees the snapshot of a base whose segments may never come.
     fn drop_waiting_base(&mut self) {
         if self.is_base_waiting() {
-            (self.writer, self.is_base_wanted) = (None, true);
+            self.writer = None;
+            self.is_base_wanted = true;
         }
     }
 
@@ -184,11 +188,12 @@ impl Chain {
         if self.is_base_waiting() {
             return None;
         }
-        let has_work =
-            self.writer.is_some() || self.is_base_due() && !is_failing || !self.tasks.is_empty();
-        let planned = self.survey_at(is_failing).into_iter().chain(self.tasks.sample_at()).min();
-        let at = has_work.then_some(Time::ZERO).or(planned)?;
-        Some(at.max(self.pause_until))
+        let may_begin_base = self.is_base_due() && !is_failing;
+        if may_begin_base || self.writer.is_some() || !self.tasks.is_empty() {
+            return Some(self.pause_until);
+        }
+        let planned = self.survey_at(is_failing).into_iter().chain(self.tasks.sample_at()).min()?;
+        Some(planned.max(self.pause_until))
     }
 
     /// `is_failing`: uploads fail, so no base begins.
@@ -196,7 +201,9 @@ impl Chain {
         if is_failing {
             self.drop_waiting_base();
         }
-        self.poll_timeout(is_failing).filter(|at| *at <= now)?;
+        if now < self.poll_timeout(is_failing)? {
+            return None;
+        }
         if let Some(writer) = self.writer.clone() {
             let bytes_aim = self.settings.segment_bytes;
             return Some(Step::Work(Upkeep::Part { writer, bytes_aim }));
@@ -208,7 +215,7 @@ impl Chain {
                 return Some(Step::Work(Upkeep::Task(task)));
             }
             if self.survey_at(is_failing).is_some_and(|at| at <= now) {
-                let uploaded = self.surveyed().map(|it| it.position);
+                let uploaded = self.surveyed().map(|point| point.position);
                 let survey = self.tasks.survey(now, self.settings, self.timeline, uploaded);
                 return Some(Step::Work(Upkeep::Survey(survey.into())));
             }
@@ -223,14 +230,20 @@ impl Chain {
         &mut self,
         now: Time,
         snapshot: Arc<dyn StateRead>,
-        (point, attempt): (Point, u32),
+        point: Point,
+        attempt: u32,
     ) -> bool {
-        if self.writer.is_some() || !self.is_base_due() || point.position.index < self.sound_from {
+        if self.writer.is_some() || !self.is_base_due() {
+            return false;
+        }
+        // The store still lags behind the last gap.
+        if point.position.index < self.sound_from {
             return false;
         }
         let follows_gap = self.coverage == Coverage::Broken;
         self.writer = Some(BaseWriter::new(snapshot, self.timeline, point, attempt, follows_gap));
-        (self.pause_until, self.is_base_wanted) = (now, false);
+        self.pause_until = now;
+        self.is_base_wanted = false;
         true
     }
 
@@ -239,7 +252,9 @@ impl Chain {
             UpkeepOutcome::Part(Ok(writer)) => self.on_part(now, writer),
             UpkeepOutcome::Part(Err(fault)) => {
                 if self.has_failed_too_often(now, "write a base", fault) {
-                    (self.writer, self.has_base_failed, self.is_base_wanted) = (None, true, true);
+                    self.writer = None;
+                    self.has_base_failed = true;
+                    self.is_base_wanted = true;
                 }
             }
             UpkeepOutcome::Survey(Ok(findings)) => self.on_survey(now, findings),
@@ -285,8 +300,8 @@ impl Chain {
         };
         assert!(
             is_covered
-                && base.is_none_or(|it| it.position.index <= *sound_from)
-                && writer.as_ref().is_none_or(|it| !it.is_finished())
+                && base.is_none_or(|base| base.position.index <= *sound_from)
+                && writer.as_ref().is_none_or(|writer| !writer.is_finished())
                 && self.failures < FAILURES_MAX,
             "the coverage and the bases disagree: {self:?}"
         );
@@ -318,26 +333,38 @@ impl Chain {
         let BaseWriter { point, stored_bytes, .. } = writer;
         debug_assert!(
             self.is_broken()
-                || self.surveyed().is_none_or(|it| it.position.index >= point.position.index),
+                || self
+                    .surveyed()
+                    .is_none_or(|stored| stored.position.index >= point.position.index),
             "a base has overtaken its segments: {self:?}"
         );
         // After another gap, this base no longer leads to the newest segments.
-        let is_useful = point.position.index >= self.sound_from;
-        if is_useful && writer.is_finished() {
-            if self.is_broken() {
-                (self.first, self.spans) = (Some(point), self.spans + 1);
-            }
-            (self.coverage, self.sound_from) = (Coverage::Whole, point.position.index);
-            (self.base, self.base_bytes, self.segments_weight) = (Some(point), stored_bytes, 0);
-            self.events.push(Event::BaseWritten { revision: point.revision, bytes: stored_bytes });
-            self.tasks.read_back(writer.names());
-            self.survey_at = self.survey_at.min(now + PAUSE);
+        if point.position.index < self.sound_from {
+            self.writer = None;
+            return;
         }
-        self.writer = (is_useful && !writer.is_finished()).then_some(writer);
+        if !writer.is_finished() {
+            self.writer = Some(writer);
+            return;
+        }
+        if self.is_broken() {
+            self.first = Some(point);
+            self.spans += 1;
+        }
+        self.writer = None;
+        self.coverage = Coverage::Whole;
+        self.sound_from = point.position.index;
+        self.base = Some(point);
+        self.base_bytes = stored_bytes;
+        self.segments_weight = 0;
+        self.events.push(Event::BaseWritten { revision: point.revision, bytes: stored_bytes });
+        self.tasks.read_back(writer.names());
+        self.survey_at = self.survey_at.min(now + PAUSE);
     }
 
     fn on_survey(&mut self, now: Time, mut findings: Findings) {
-        (self.failures, self.has_base_failed) = (0, false);
+        self.failures = 0;
+        self.has_base_failed = false;
         let interval = survey::interval(&self.settings);
         let is_behind = findings.is_partial && findings.tasks.iter().any(Task::reduces);
         self.survey_at = now + if is_behind { interval.min(PAUSE) } else { interval };
@@ -345,27 +372,34 @@ impl Chain {
         self.tasks.on_survey(now, &mut findings);
         let ahead = Duration::from_millis(findings.ahead_ms);
         self.events.extend((ahead > SKEW_MAX).then_some(Event::ClockBehind(ahead)));
+        // A gap has come meanwhile.
+        if self.is_broken() {
+            return;
+        }
         match findings.own {
-            // A gap has come meanwhile.
-            _ if self.is_broken() => {}
-            None => {}
-            Some(Some(own)) => {
-                (self.coverage, self.first) = (Coverage::Whole, Some(own.first));
-                (self.base_bytes, self.segments_weight) =
-                    (own.base_bytes, self.weight(own.segments));
+            Uploads::None => {}
+            Uploads::In(own) => {
+                self.coverage = Coverage::Whole;
+                self.first = Some(own.first);
+                self.base_bytes = own.base_bytes;
+                self.segments_weight = self.weight(own.segments, own.segments_bytes);
                 self.base_stored_ms = own.base_stored_ms;
                 self.is_base_wanted |= own.needs_base;
             }
-            Some(None) => {
-                let why = "no base in the bucket leads to the newest changes".into();
-                let was_whole = self.coverage == Coverage::Whole;
-                let is_gap = was_whole || findings.spans > 0 && !findings.is_partial;
-                self.events.extend(is_gap.then_some(Event::Gap { why }));
-                self.on_gap(now, self.uploaded.map_or(0, |it| it.position.index));
-                if was_whole {
-                    self.coverage = Coverage::Lost;
-                }
-            }
+            Uploads::Stranded => self.on_stranded(now, &findings),
+        }
+    }
+
+    fn on_stranded(&mut self, now: Time, findings: &Findings) {
+        let was_whole = self.coverage == Coverage::Whole;
+        let has_earlier_span = findings.spans > 0 && !findings.is_partial;
+        if was_whole || has_earlier_span {
+            let why = "no base in the bucket leads to the newest changes".into();
+            self.events.push(Event::Gap { why });
+        }
+        self.on_gap(now, self.uploaded.map_or(0, |end| end.position.index));
+        if was_whole {
+            self.coverage = Coverage::Lost;
         }
     }
 }

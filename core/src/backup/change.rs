@@ -119,13 +119,14 @@ impl Body {
         let first = self.changes.first().map(Change::after);
         let number = first.and_then(|first| position.index.checked_sub(first.index + 1));
         let change = number.and_then(|number| self.changes.get(usize::try_from(number).ok()?));
-        first == Some(position) || change.is_some_and(|it| it.point().position == position)
+        first == Some(position) || change.is_some_and(|change| change.point().position == position)
     }
 
     /// Reads an object, and checks that it has what its name says.
     pub fn parse(name: &Name, bytes: Bytes) -> Result<Self, Fault> {
         let damaged = |why| Fault::Damaged(*name, why);
-        let body = Self::decode(bytes).map_err(|it| damaged(format!("it is malformed: {it}")))?;
+        let body =
+            Self::decode(bytes).map_err(|error| damaged(format!("it is malformed: {error}")))?;
         let of_changes = body.changes.iter().flat_map(|change| &change.rows);
         if !body.rows.iter().chain(of_changes).all(Row::is_valid) {
             return Err(damaged("it has a row that this release does not know".into()));

@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 
 use super::bucket::{Bucket, BucketRead, Fault, Object};
 use super::catalog::{Catalog, Span, Target};
-use super::change::Body;
+use super::change::{Body, Change};
 use super::heartbeat::{self, Heartbeat, HeartbeatName};
 use super::name::Point;
 use super::periods::HEARTBEAT_INTERVAL;
@@ -149,7 +149,7 @@ impl Contents {
 
     /// Where the timeline began. `None` without heartbeats, or without their key.
     pub fn origin(&self) -> Option<Origin> {
-        self.heartbeats.last().map(|it| it.origin)
+        self.heartbeats.last().map(|heartbeat| heartbeat.origin)
     }
 
     /// Whether its leaders write heartbeats, as those of earlier releases do not.
@@ -160,20 +160,20 @@ impl Contents {
     /// The heartbeats that are damaged; all, if the timeline has another key.
     pub fn unreadable(&self) -> impl Iterator<Item = HeartbeatName> {
         let names = self.listed.iter().map(|(name, _)| *name);
-        names.filter(|name| self.heartbeats.binary_search_by_key(name, |it| it.name).is_err())
+        names.filter(|name| self.heartbeats.binary_search_by_key(name, |read| read.name).is_err())
     }
 
     /// The point of its oldest object.
     pub fn first(&self) -> Point {
-        let first = self.objects.first().map(|it| it.name.last);
-        first.or(self.heartbeats.first().map(|it| it.first)).unwrap_or_default()
+        let first = self.objects.first().map(|object| object.name.last);
+        first.or(self.heartbeats.first().map(|heartbeat| heartbeat.first)).unwrap_or_default()
     }
 
     /// The last state that the cluster is known to have had, with the last time at which it had it.
     pub fn last(&self) -> Point {
-        let object = self.objects.last().map(|it| it.name.last).unwrap_or_default();
-        let heartbeat = self.heartbeats.last().map(|it| it.last);
-        heartbeat.filter(|it| it.position.index >= object.position.index).unwrap_or(object)
+        let object = self.objects.last().map(|object| object.name.last).unwrap_or_default();
+        let heartbeat = self.heartbeats.last().map(|heartbeat| heartbeat.last);
+        heartbeat.filter(|point| point.position.index >= object.position.index).unwrap_or(object)
     }
 
     /// The point after which two copies of the cluster have written to it, if they have.
@@ -208,11 +208,15 @@ impl Contents {
             Wanted::Revision(revision) => revision > from.revision,
             _ => found.route.goal.until > from.position.index,
         };
-        match (self.mixed_from().filter(is_after), self.ahead_of(catalog)) {
-            (Some(from), _) => Err(NotFound::Mixed(from)),
-            (None, Some(reached)) if wanted == Wanted::Newest => Err(NotFound::Behind(reached)),
-            _ => Ok(found),
+        if let Some(from) = self.mixed_from().filter(is_after) {
+            return Err(NotFound::Mixed(from));
         }
+        if wanted == Wanted::Newest
+            && let Some(reached) = self.ahead_of(catalog)
+        {
+            return Err(NotFound::Behind(reached));
+        }
+        Ok(found)
     }
 
     fn find_time(
@@ -222,21 +226,12 @@ impl Contents {
         time_ms: u64,
     ) -> Result<Option<Found>, NotFound> {
         let periods = self.periods(catalog);
-        let begun = || periods.iter().filter(|it| it.first.time_ms <= time_ms);
-        let mut meant: Vec<&Period> = begun().filter(|it| time_ms <= it.last.time_ms).collect();
+        let mut meant: Vec<&Period> = periods.iter().filter(|period| period.has(time_ms)).collect();
         let mut known_until_ms = None;
         if meant.is_empty() {
-            let before = begun().max_by_key(|it| it.last.time_ms).ok_or(NotFound::Uncovered)?;
-            // Revisions between this period and the next known state have no time to trust.
-            let next = periods.iter().map(|it| it.first).filter(|it| *it > before.last).min();
-            let next = next.or(Some(self.last()).filter(|it| it.revision > before.last.revision));
-            let has_changed = next.is_some_and(|it| it.revision > before.last.revision);
-            if has_changed || time_ms - before.last.time_ms > before.grace_ms {
-                let after = periods.iter().map(|it| it.first).find(|it| it.time_ms > time_ms);
-                let after = after.or(next.filter(|_| has_changed));
-                return Err(NotFound::Unknown(before.last, after));
-            }
-            (meant, known_until_ms) = ([before].into(), Some(before.last.time_ms));
+            let before = self.just_ended(&periods, time_ms)?;
+            meant.push(before);
+            known_until_ms = Some(before.last.time_ms);
         }
         let mut states = Vec::new();
         for period in meant {
@@ -251,6 +246,24 @@ impl Contents {
         Ok(route.map(|route| Found { route, known_until_ms, uncertain_between }))
     }
 
+    /// The period whose last state may be given for a time that no period has.
+    fn just_ended<'a>(&self, periods: &'a [Period], time_ms: u64) -> Result<&'a Period, NotFound> {
+        let begun = periods.iter().filter(|period| period.first.time_ms <= time_ms);
+        let before = begun.max_by_key(|period| period.last.time_ms).ok_or(NotFound::Uncovered)?;
+        let starts = || periods.iter().map(|period| period.first);
+        let known_again = starts().find(|start| start.time_ms > time_ms);
+        // Revisions between this period and the next known state have no time to trust.
+        let next = starts().filter(|start| *start > before.last).min().unwrap_or(self.last());
+        if next.revision > before.last.revision {
+            return Err(NotFound::Unknown(before.last, known_again.or(Some(next))));
+        }
+        // The next heartbeat was overdue.
+        if time_ms - before.last.time_ms > before.grace_ms {
+            return Err(NotFound::Unknown(before.last, known_again));
+        }
+        Ok(before)
+    }
+
     /// See [`Period::own_until`].
     fn own_until(&self, term: u64) -> u64 {
         let count = self.heartbeats.partition_point(|heartbeat| heartbeat.name.term <= term);
@@ -262,10 +275,45 @@ impl Contents {
     }
 
     fn periods(&self, catalog: &Catalog) -> Vec<Period> {
+        let mut periods = self.guessed_periods(catalog);
+        for (number, heartbeat) in self.heartbeats.iter().enumerate() {
+            let mut period = self.period_of(heartbeat);
+            // A leader in between that wrote no heartbeat has given changes its own times.
+            let next = self.heartbeats.get(number + 1);
+            if next.is_none_or(|next| next.term_before == heartbeat.name.term) {
+                catalog.spans.iter().for_each(|span| period.extend(span));
+            }
+            periods.push(period);
+        }
+        periods
+    }
+
+    fn period_of(&self, heartbeat: &Heartbeat) -> Period {
+        let Heartbeat { name, first, last, .. } = *heartbeat;
+        let later = &self.listed[self.listed.partition_point(|(other, _)| *other <= name)..];
+        let until = match later.first() {
+            None => u64::MAX,
+            Some((next, _)) if next.term > name.term => next.index.saturating_sub(1),
+            // After a jump of its clock, a leader goes on from the last entry of this period.
+            Some((next, _)) => next.index,
+        };
+        let successor = later.get(later.partition_point(|(other, _)| other.term <= name.term));
+        Period {
+            first,
+            last,
+            until,
+            next_term: successor.map_or(u64::MAX, |(next, _)| next.index),
+            own_until: self.own_until(name.term),
+            grace_ms: HEARTBEAT_GRACE_MS,
+        }
+    }
+
+    /// The periods before the first heartbeat, which an earlier release has written.
+    fn guessed_periods(&self, catalog: &Catalog) -> Vec<Period> {
         let begin = self.listed.first().map_or(u64::MAX, |(name, _)| name.index);
         let mut periods: Vec<Period> = Vec::new();
         for span in &catalog.spans {
-            let points = ends(span, 0).take_while(|it| it.position.index < begin);
+            let points = ends(span, 0).take_while(|point| point.position.index < begin);
             let points: Vec<Point> = points.collect();
             periods.extend(points.chunk_by(|a, b| a.time_ms <= b.time_ms).map(|run| {
                 let (first, last) = (run[0], run[run.len() - 1]);
@@ -274,32 +322,13 @@ impl Contents {
             }));
         }
         // An idle cluster of such a release writes nothing, so its last state may hold for long.
-        if let Some(period) = periods.last_mut().filter(|_| catalog.stranded().is_none()) {
-            let next = self.heartbeats.first().map(|it| it.first.time_ms);
+        if let Some(period) = periods.last_mut()
+            && catalog.stranded().is_none()
+        {
+            let next = self.heartbeats.first().map(|heartbeat| heartbeat.first.time_ms);
             let end = if self.has_heartbeats() { next.unwrap_or(0) } else { u64::MAX };
-            (period.until, period.grace_ms) = (begin, end.saturating_sub(period.last.time_ms));
-        }
-        for (number, Heartbeat { name, first, last, .. }) in self.heartbeats.iter().enumerate() {
-            let next = self.listed.get(self.listed.partition_point(|(it, _)| it <= name));
-            // After a jump of its clock, a leader goes on from the last entry of this period.
-            let is_later = |next: &HeartbeatName| u64::from(next.term > name.term);
-            let until =
-                next.map_or(u64::MAX, |(next, _)| next.index.saturating_sub(is_later(next)));
-            let next = self.listed.get(self.listed.partition_point(|(it, _)| it.term <= name.term));
-            let next_term = next.map_or(u64::MAX, |(next, _)| next.index);
-            let mut period = Period {
-                first: *first,
-                last: *last,
-                until,
-                next_term,
-                own_until: self.own_until(name.term),
-                grace_ms: HEARTBEAT_GRACE_MS,
-            };
-            // A leader in between that wrote no heartbeat has given changes its own times.
-            if self.heartbeats.get(number + 1).is_none_or(|next| next.term_before == name.term) {
-                catalog.spans.iter().for_each(|span| period.extend(span));
-            }
-            periods.push(period);
+            period.until = begin;
+            period.grace_ms = end.saturating_sub(period.last.time_ms);
         }
         periods
     }
@@ -307,9 +336,10 @@ impl Contents {
 
 /// The points of a span that names show, after entry `after`.
 fn ends(span: &Span, after: u64) -> impl Iterator<Item = Point> {
-    let later = &span.segments[span.segments.partition_point(|it| it.name.index() <= after)..];
-    let first = Some(span.first()).filter(|it| it.position.index > after);
-    first.into_iter().chain(later.iter().map(|it| it.name.last))
+    let later =
+        &span.segments[span.segments.partition_point(|segment| segment.name.index() <= after)..];
+    let first = Some(span.first()).filter(|first| first.position.index > after);
+    first.into_iter().chain(later.iter().map(|segment| segment.name.last))
 }
 
 fn route_to_entry(span: &Span, index: u64) -> Option<Route> {
@@ -318,6 +348,18 @@ fn route_to_entry(span: &Span, index: u64) -> Option<Route> {
 }
 
 impl Period {
+    const fn has(&self, time_ms: u64) -> bool {
+        self.first.time_ms <= time_ms && time_ms <= self.last.time_ms
+    }
+
+    /// Whether no later change of this period can have come before that time.
+    const fn is_last_until(&self, point: Point, time_ms: u64) -> bool {
+        if point.position.index >= self.last.position.index {
+            return true;
+        }
+        point.position.index >= self.first.position.index && point.time_ms == time_ms
+    }
+
     /// Adds the segments that came after the last heartbeat, as long as their times follow closely.
     fn extend(&mut self, span: &Span) {
         for point in ends(span, self.last.position.index) {
@@ -343,19 +385,23 @@ impl Period {
         let Some(span) = catalog.spans.iter().rfind(|span| goal.admits(span.first())) else {
             return Ok(None);
         };
-        let passed = span.segments.iter().take_while(|it| goal.admits(it.name.last)).count();
-        let mut point = span.segments[..passed].last().map_or(span.first(), |it| it.name.last);
+        let passed =
+            span.segments.iter().take_while(|segment| goal.admits(segment.name.last)).count();
+        let mut point =
+            span.segments[..passed].last().map_or(span.first(), |segment| segment.name.last);
         let Some(next) = span.segments.get(passed).filter(|_| point.position.index < until) else {
-            let is_reached = point.position.index >= last
-                || point.position.index >= from && point.time_ms == time_ms;
+            let is_reached = self.is_last_until(point, time_ms);
             return Ok(is_reached.then_some(PastState { span, point, uncertain_between: None }));
         };
+        // The next changes of this period have a later leader's times.
         if next.name.index() >= self.next_term && point.position.index.max(from) < last {
             return Ok(None);
         }
-        let (before, body) = (point.position.index, Body::read(bucket, &next.name)?);
+        let before = point.position.index;
+        let body = Body::read(bucket, &next.name)?;
         // A later leader without a heartbeat shows by its own time for an entry that both have.
-        let is_retimed = body.changes.iter().any(|it| it.index == before && it.point() != point);
+        let is_retimed =
+            body.changes.iter().any(|change| change.index == before && change.point() != point);
         if is_retimed && (from..last).contains(&before) {
             return Ok(None);
         }
@@ -363,9 +409,8 @@ impl Period {
         let is_uncertain =
             next.name.index() > self.own_until && before.max(from) < last.min(self.own_until);
         let uncertain_between = is_uncertain.then_some((point, self.last));
-        let later =
-            body.changes.iter().map(|it| it.point()).filter(|it| it.position.index > before);
-        point = later.take_while(|it| goal.admits(*it)).last().unwrap_or(point);
+        let later = body.changes.iter().filter(|change| change.index > before).map(Change::point);
+        point = later.take_while(|later| goal.admits(*later)).last().unwrap_or(point);
         Ok(Some(PastState { span, point, uncertain_between }))
     }
 }

@@ -170,7 +170,8 @@ impl Heartbeat {
         Ok(bucket.get_heartbeat(&name)?.and_then(|bytes| {
             let Stored { first, last, origin, damaged, term_before, renames, uploaded } =
                 Stored::decode(bytes).ok()?;
-            let damaged = damaged.iter().take(NAMED_MAX).filter_map(|it| Name::parse(it)).collect();
+            let damaged =
+                damaged.iter().take(NAMED_MAX).filter_map(|path| Name::parse(path)).collect();
             let (first, last) = (point(first)?, point(last)?);
             let runs = uploaded.as_chunks::<2>().0.iter().take(RUNS_MAX);
             let (origin, uploaded) = (origin?, runs.map(|[after, last]| *after..*last).collect());

@@ -53,8 +53,11 @@ pub enum Unclear {
     Absent(u64),
 }
 
-/// One history: a timeline under all its keys, the one that has come furthest last.
-struct Branch<'a>(Vec<(Timeline, &'a Contents)>);
+/// One history: a timeline under all its keys.
+struct Branch<'a> {
+    /// There is at least one. The one that has come furthest is the last.
+    timelines: Vec<(Timeline, &'a Contents)>,
+}
 
 impl Inventory {
     /// Lists a bucket, and reads its heartbeats.
@@ -69,11 +72,7 @@ impl Inventory {
                 contents.read_heartbeats(bucket)?;
             }
         }
-        // A heartbeat that was replaced after the list vouches for objects that this lacks.
-        let is_ahead = |it: &Contents| {
-            Some(it.last().position.index) > it.objects.last().map(|it| it.name.index())
-        };
-        if this.timelines.values().any(|it| is_ahead(it) || it.unreadable().next().is_some()) {
+        if this.timelines.values().any(is_list_outdated) {
             this.list_again(bucket)?;
         }
         Ok(this)
@@ -85,7 +84,7 @@ impl Inventory {
         let newer = Self::list(bucket, Folder::All)?;
         for (timeline, Contents { objects, listed, .. }) in newer.timelines {
             let contents = self.timelines.entry(timeline).or_default();
-            let is_gone = |name: &_| listed.binary_search_by_key(name, |it| it.0).is_err();
+            let is_gone = |name: &_| listed.binary_search_by_key(name, |(name, _)| *name).is_err();
             let gone: Vec<_> = contents.unreadable().filter(is_gone).collect();
             contents.listed.retain(|(name, _)| gone.binary_search(name).is_err());
             contents.objects = objects;
@@ -125,39 +124,40 @@ impl Inventory {
 
     /// The histories, by the time when they began.
     fn branches(&self) -> Vec<Branch<'_>> {
-        let all: Vec<_> = self.timelines.iter().map(|(timeline, it)| (*timeline, it)).collect();
-        let mut branches: Vec<_> =
-            all.chunk_by(|a, b| a.0.id == b.0.id).map(|it| Branch(it.to_vec())).collect();
-        for branch in &mut branches {
-            branch.0.sort_by_key(|(_, it)| (it.last().position.index, it.last().time_ms));
-        }
+        let all: Vec<_> = self.timelines.keys().copied().zip(self.timelines.values()).collect();
+        let by_id = all.chunk_by(|(one, _), (next, _)| one.id == next.id);
+        let mut branches: Vec<_> = by_id.map(Branch::new).collect();
         branches.sort_by_key(Branch::began_ms);
         branches
     }
 
     /// The timelines, the one that began last at the end.
     pub fn in_order(&self) -> Vec<Timeline> {
-        self.branches().iter().flat_map(|branch| branch.0.iter().map(|it| it.0)).collect()
+        let all = self.branches().into_iter().flat_map(|branch| branch.timelines);
+        all.map(|(timeline, _)| timeline).collect()
     }
 
     /// The timeline that is meant if no cluster can be asked.
     pub fn choose(&self, wanted: Wanted) -> Result<Timeline, Unclear> {
         let line = self.branches();
-        if !line.windows(2).all(|it| it[1].succeeds(&it[0])) {
+        if !line.windows(2).all(|pair| pair[1].succeeds(&pair[0])) {
             return Err(Unclear::Several(self.in_order()));
         }
-        let mut within: Vec<&Branch<'_>> = line.iter().filter(|it| it.has(wanted)).collect();
+        let mut within: Vec<&Branch<'_>> =
+            line.iter().filter(|branch| branch.has(wanted)).collect();
         // A recovery uses the revisions again that it has lost, but none before those.
         if let (Wanted::Revision(revision), [_, next, ..]) = (wanted, &within[..])
             && revision <= next.origin().parent_revision
         {
             within.truncate(1);
         }
-        let begun = || line.iter().rfind(|it| it.has_begun(wanted)).or(line.first());
+        let begun = || line.iter().rfind(|branch| branch.has_begun(wanted)).or(line.first());
         match within[..] {
-            [] => begun().map(|it| it.timeline(wanted)).ok_or(Unclear::Empty),
+            [] => begun().map(|branch| branch.timeline(wanted)).ok_or(Unclear::Empty),
             [only] => Ok(only.timeline(wanted)),
-            _ => Err(Unclear::Several(within.iter().map(|it| it.timeline(wanted)).collect())),
+            _ => {
+                Err(Unclear::Several(within.iter().map(|branch| branch.timeline(wanted)).collect()))
+            }
         }
     }
 
@@ -166,7 +166,7 @@ impl Inventory {
     pub fn choose_for(&self, live: u64, wanted: Wanted) -> Result<Timeline, Unclear> {
         let (mut branches, mut id) = (self.branches(), live);
         loop {
-            let at = branches.iter().position(|it| it.0[0].0.id == id);
+            let at = branches.iter().position(|branch| branch.id() == id);
             let branch = branches.remove(at.ok_or(Unclear::Absent(id))?);
             id = branch.origin().parent;
             if id == 0 || branch.has_begun(wanted) {
@@ -181,10 +181,11 @@ impl Inventory {
 
     /// The point with the highest revision in any timeline.
     pub fn highest(&self) -> Point {
-        let points = self.timelines.values().flat_map(|it| {
-            it.objects.iter().map(|it| it.name.last).chain(it.heartbeats.last().map(|it| it.last))
+        let points = self.timelines.values().flat_map(|contents| {
+            let vouched = contents.heartbeats.last().map(|heartbeat| heartbeat.last);
+            contents.objects.iter().map(|object| object.name.last).chain(vouched)
         });
-        points.max_by_key(|it| (it.revision, it.position.index)).unwrap_or_default()
+        points.max_by_key(|point| (point.revision, point.position.index)).unwrap_or_default()
     }
 
     /// A revision beyond all that any cluster can have served until `now_ms`, also one that was
@@ -195,13 +196,15 @@ impl Inventory {
     pub fn raised_revision(&self, now_ms: u64, is_shared: bool) -> i64 {
         let highest = self.highest();
         // Not the time of a heartbeat, which moves on while an idle cluster runs.
-        let ends = self.timelines.values().filter_map(|it| it.objects.last());
-        let end_ms = ends.map(|it| it.name.last.time_ms).max().unwrap_or(0);
+        let ends = self.timelines.values().filter_map(|contents| contents.objects.last());
+        let end_ms = ends.map(|object| object.name.last.time_ms).max().unwrap_or(0);
         let rest_of_day = now_ms.saturating_sub(end_ms) % DAY_MS;
         let at_ms = if is_shared { now_ms - rest_of_day } else { now_ms };
         let origins = self.timelines.values().filter_map(Contents::origin);
         // Any origin counts: a recovery may continue a restored cluster that wrote no backup.
-        let starts = origins.filter(|it| it.time_ms > 0).map(|it| (it.first_revision, it.time_ms));
+        let starts = origins
+            .filter(|origin| origin.time_ms > 0)
+            .map(|origin| (origin.first_revision, origin.time_ms));
         let starts = starts.chain([(0, EPOCH_MS)]);
         let reach = |(revision, since_ms): (i64, u64)| {
             let ms = at_ms.saturating_sub(since_ms).saturating_add(2 * DAY_MS);
@@ -226,43 +229,74 @@ impl Inventory {
         first_revision: i64,
         now_ms: u64,
     ) -> Origin {
-        let branch = self.branches().into_iter().find(|it| it.0[0].0.id == parent.id);
+        let branch = self.branches().into_iter().find(|branch| branch.id() == parent.id);
         Origin {
             id: 0,
             first_revision,
-            parent_end_ms: branch.map_or(0, |it| it.last().time_ms),
+            parent_end_ms: branch.map_or(0, |branch| branch.last().time_ms),
             ..Origin::branch(Cause::Restore, parent.id, point.revision, now_ms, 0)
         }
     }
 }
 
-fn has(contents: &Contents, wanted: Wanted) -> bool {
-    let last = contents.last();
-    wanted.admits(contents.first())
-        && match wanted {
-            Wanted::Newest => false,
-            Wanted::Revision(revision) => revision <= last.revision,
-            Wanted::Time(time_ms) => time_ms <= last.time_ms,
-            Wanted::Entry(index) => index <= last.position.index,
-        }
+/// Whether a heartbeat was replaced or deleted after the list of objects was made.
+fn is_list_outdated(contents: &Contents) -> bool {
+    if contents.unreadable().next().is_some() {
+        return true;
+    }
+    let Some(last_object) = contents.objects.last() else { return true };
+    contents.last().position.index > last_object.name.index()
 }
 
-impl Branch<'_> {
+fn has(contents: &Contents, wanted: Wanted) -> bool {
+    if !wanted.admits(contents.first()) {
+        return false;
+    }
+    let last = contents.last();
+    match wanted {
+        Wanted::Newest => false,
+        Wanted::Revision(revision) => revision <= last.revision,
+        Wanted::Time(time_ms) => time_ms <= last.time_ms,
+        Wanted::Entry(index) => index <= last.position.index,
+    }
+}
+
+impl<'a> Branch<'a> {
+    fn new(timelines: &[(Timeline, &'a Contents)]) -> Self {
+        let mut timelines = timelines.to_vec();
+        timelines.sort_by_key(|(_, contents)| {
+            let last = contents.last();
+            (last.position.index, last.time_ms)
+        });
+        Self { timelines }
+    }
+
+    fn id(&self) -> u64 {
+        let (timeline, _) = self.timelines[0];
+        timeline.id
+    }
+
+    fn contents(&self) -> impl Iterator<Item = &Contents> {
+        self.timelines.iter().map(|(_, contents)| *contents)
+    }
+
     fn origin(&self) -> Origin {
-        self.0.iter().find_map(|(_, it)| it.origin()).unwrap_or_default()
+        self.contents().find_map(Contents::origin).unwrap_or_default()
     }
 
     fn last(&self) -> Point {
-        self.0.last().map(|(_, it)| it.last()).unwrap_or_default()
+        self.contents().last().map(Contents::last).unwrap_or_default()
     }
 
     fn began_ms(&self) -> u64 {
-        let first = || self.0.iter().map(|(_, it)| it.first().time_ms).min().unwrap_or(0);
-        Some(self.origin().time_ms).filter(|ms| *ms > 0).unwrap_or_else(first)
+        match self.origin().time_ms {
+            0 => self.contents().map(|contents| contents.first().time_ms).min().unwrap_or(0),
+            time_ms => time_ms,
+        }
     }
 
     fn has(&self, wanted: Wanted) -> bool {
-        self.0.iter().any(|(_, it)| has(it, wanted))
+        self.contents().any(|contents| has(contents, wanted))
     }
 
     /// Whether the wanted state is not older than its beginning, whose objects may have expired.
@@ -273,20 +307,33 @@ impl Branch<'_> {
 
     /// Its timeline under the key that it had at the wanted state.
     fn timeline(&self, wanted: Wanted) -> Timeline {
-        let begun = || self.0.iter().rfind(|(_, it)| wanted.admits(it.first()));
-        self.0.iter().rfind(|(_, it)| has(it, wanted)).or_else(begun).unwrap_or(&self.0[0]).0
+        let all = &self.timelines;
+        let within = all.iter().rfind(|(_, contents)| has(contents, wanted));
+        let begun = || all.iter().rfind(|(_, contents)| wanted.admits(contents.first()));
+        let (timeline, _) = within.or_else(begun).unwrap_or(&all[0]);
+        *timeline
     }
 
     fn succeeds(&self, parent: &Self) -> bool {
         let origin = self.origin();
-        let stored = |branch: &Self| -> Vec<u64> {
-            branch.0.iter().flat_map(|(_, it)| &it.listed).map(|(_, ms)| *ms).collect()
-        };
-        let own = self.0.iter().flat_map(|(_, it)| &it.objects).map(|it| it.stored_ms);
         // Nobody has said which of two copies is the cluster.
-        origin.cause() != Cause::Copy
-            && origin.parent == parent.0[0].0.id
-            && parent.last().time_ms <= origin.parent_end_ms
-            && stored(parent).into_iter().max() <= own.chain(stored(self)).min()
+        if origin.cause() == Cause::Copy {
+            return false;
+        }
+        if origin.parent != parent.id() {
+            return false;
+        }
+        // The parent has gone on, by its own clock.
+        if parent.last().time_ms > origin.parent_end_ms {
+            return false;
+        }
+        // By the bucket's clock, too, the parent must have ended before this one began.
+        let objects = self.contents().flat_map(|contents| &contents.objects);
+        let stored_ms = objects.map(|object| object.stored_ms).chain(self.heartbeats_stored_ms());
+        parent.heartbeats_stored_ms().max() <= stored_ms.min()
+    }
+
+    fn heartbeats_stored_ms(&self) -> impl Iterator<Item = u64> {
+        self.contents().flat_map(|contents| &contents.listed).map(|(_, stored_ms)| *stored_ms)
     }
 }

@@ -33,7 +33,8 @@ pub(super) fn count(
     catalog: &Catalog,
     listed: &[(HeartbeatName, u64)],
 ) -> usize {
-    let names: Vec<_> = listed.iter().map(|(name, _)| *name).filter(|it| !it.is_probe()).collect();
+    let names: Vec<_> =
+        listed.iter().map(|(name, _)| *name).filter(|name| !name.is_probe()).collect();
     let gaps: Vec<_> = catalog.spans.windows(2).map(between).collect();
     let is_near_gap = |at: &usize| {
         let end = names.get(at + 1).map_or(u64::MAX, |next| next.index);
@@ -58,16 +59,21 @@ fn has_loss(catalog: &Catalog, heartbeats: &[Heartbeat], gap: &Range<u64>) -> bo
         missing.iter().any(|hole| hole.start.max(run.start) < hole.end.min(run.end))
     };
     heartbeats.iter().enumerate().any(|(number, heartbeat)| {
+        if heartbeat.uploaded.iter().any(is_missing) {
+            return true;
+        }
+        // Earlier releases name no uploads. A leader closes a gap of its own within its period.
+        let period = heartbeat.first.position.index..heartbeat.last.position.index;
+        let is_period_whole = heartbeat.uploaded.is_empty() && period.end < gap.end;
+        if is_period_whole && is_missing(&period) {
+            return true;
+        }
         let (next, term) = (heartbeats.get(number + 1), heartbeat.name.term);
         let end = next.map_or(u64::MAX, |next| next.name.index);
         // Otherwise later segments may be those of a leader that wrote no heartbeat.
-        let is_next_known = next.is_none_or(|it| it.name.term == term || it.term_before == term);
-        let period = heartbeat.first.position.index..heartbeat.last.position.index;
-        // Earlier releases name no uploads. A leader closes a gap of its own within its period.
-        let is_period_whole = heartbeat.uploaded.is_empty() && period.end < gap.end;
-        heartbeat.uploaded.iter().any(is_missing)
-            || is_period_whole && is_missing(&period)
-            || is_next_known && is_missing(&last_uploads(catalog, heartbeat, end.min(gap.end)))
+        let is_next_known =
+            next.is_none_or(|next| next.name.term == term || next.term_before == term);
+        is_next_known && is_missing(&last_uploads(catalog, heartbeat, end.min(gap.end)))
     })
 }
 

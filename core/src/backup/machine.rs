@@ -103,12 +103,11 @@ impl Backup {
     /// other call.
     pub fn set_time_of_day(&mut self, now: Time, now_ms: u64) {
         self.now = self.now.max(now);
-        let is_steady = self.time_of_day.replace((now, now_ms)).is_none_or(|(then, then_ms)| {
-            let passed = millis(now.since(then));
-            passed <= PAUSE_MS_MAX && (then_ms + passed).abs_diff(now_ms) <= JUMP_MS + passed / 10
-        });
-        if let (false, Some(periods), Some(at)) = (is_steady, &mut self.periods, self.points.back())
-        {
+        let Some((then, then_ms)) = self.time_of_day.replace((now, now_ms)) else { return };
+        if is_steady(then_ms, millis(now.since(then)), now_ms) {
+            return;
+        }
+        if let (Some(periods), Some(at)) = (&mut self.periods, self.points.back()) {
             self.period_number += 1;
             periods.begin(self.now, self.period_number, Point { time_ms: now_ms, ..*at });
             self.cut(u64::MAX);
@@ -133,12 +132,14 @@ impl Backup {
 
     /// Makes a base due. Returns false if this member does not write the backup.
     pub fn ask_for_base(&mut self) -> bool {
-        self.chain.as_mut().map(|chain| chain.is_base_wanted = true).is_some()
+        let Some(chain) = &mut self.chain else { return false };
+        chain.is_base_wanted = true;
+        true
     }
 
     /// Takes out a finding. A shell does so whenever it takes the outputs.
     pub fn poll_notice(&mut self) -> Option<Notice> {
-        if let Some(notice) = self.chain.as_mut().and_then(|it| it.tasks.notices.pop()) {
+        if let Some(notice) = self.chain.as_mut().and_then(|chain| chain.tasks.notices.pop()) {
             return Some(notice);
         }
         let (periods, (_, now_ms)) = self.periods.as_mut().zip(self.time_of_day)?;
@@ -168,8 +169,9 @@ impl Backup {
             objects: tasks.objects,
             base_stored_ms: *base_stored_ms,
             bases: tasks.bases,
-            heartbeat_age: periods.map(|it| now.since(it.written_at)).unwrap_or_default(),
-            is_predecessor_missing: periods.is_some_and(|it| it.is_predecessor_missing(now)),
+            heartbeat_age: periods.map(|periods| now.since(periods.written_at)).unwrap_or_default(),
+            is_predecessor_missing: periods
+                .is_some_and(|periods| periods.is_predecessor_missing(now)),
         }
     }
 
@@ -178,12 +180,12 @@ impl Backup {
         let chain = self.chain.as_ref();
         let uncovered = chain.and_then(Chain::uncovered_since);
         let since = [self.uncut_since(), self.backlog.since(), uncovered];
-        let span = chain.and_then(|it| Some((it.first?, it.uploaded.max(it.first)?)));
+        let span = chain.and_then(|chain| Some((chain.first?, chain.uploaded.max(chain.first)?)));
         Status {
             lag: since.into_iter().flatten().min().map(|since| now.since(since)),
             backlog_bytes: self.backlog.bytes(),
             span: span.filter(|_| uncovered.is_none()),
-            gaps: chain.map_or(0, |it| it.spans.saturating_sub(1)),
+            gaps: chain.map_or(0, |chain| chain.spans.saturating_sub(1)),
         }
     }
 
@@ -194,7 +196,8 @@ impl Backup {
     fn handle_change(&mut self, mut change: Change) {
         if self.points.back().is_some_and(|last| last.position != change.after()) {
             self.cut(u64::MAX);
-            (self.recent, self.recent_bytes) = Default::default();
+            self.recent.clear();
+            self.recent_bytes = 0;
             self.on_gap(change.after().index, "changes came faster than the backup took them");
         }
         change.time_ms = self.time_in_period(change.time_ms);
@@ -208,17 +211,23 @@ impl Backup {
         let latest_ms = change.time_ms;
         self.recent_bytes += change.bytes();
         self.recent.push_back(change);
-        if self.chain.is_some() {
-            if self.recent_bytes >= self.settings.segment_bytes {
-                self.cut(u64::MAX);
-            }
-            return;
+        if self.chain.is_none() {
+            return self.forget_old_changes(latest_ms);
         }
-        while self.recent.len() > 1
-            && (self.recent_bytes > KEPT_SEGMENTS * self.settings.segment_bytes
-                || self.recent[0].time_ms.abs_diff(latest_ms) > KEPT_MS)
-        {
-            self.recent_bytes -= self.recent.pop_front().map_or(0, |it| it.bytes());
+        if self.recent_bytes >= self.settings.segment_bytes {
+            self.cut(u64::MAX);
+        }
+    }
+
+    /// As follower: keeps only the changes with which it would begin as leader.
+    fn forget_old_changes(&mut self, latest_ms: u64) {
+        while self.recent.len() > 1 {
+            let fits = self.recent_bytes <= KEPT_SEGMENTS * self.settings.segment_bytes;
+            let is_recent = self.recent[0].time_ms.abs_diff(latest_ms) <= KEPT_MS;
+            if fits && is_recent {
+                return;
+            }
+            self.recent_bytes -= self.recent.pop_front().map_or(0, |oldest| oldest.bytes());
         }
     }
 
@@ -228,14 +237,14 @@ impl Backup {
         let Some((_, now_ms)) = self.time_of_day else { return time_ms };
         let is_near = (now_ms.saturating_sub(PAUSE_MS_MAX)..=now_ms).contains(&time_ms);
         let before = self.points.back().copied().unwrap_or_default();
-        let earliest = match self.periods.as_ref().map(|it| it.present.last) {
+        let earliest = match self.periods.as_ref().map(|periods| periods.present.last) {
             Some(last) if before.position > last.position => before.time_ms.max(last.time_ms),
             Some(last) => last.time_ms,
             // A period may begin with the change before.
             None if before.time_ms <= now_ms => before.time_ms,
             None => 0,
         };
-        if is_near { time_ms } else { now_ms }.max(earliest)
+        earliest.max(if is_near { time_ms } else { now_ms })
     }
 
     fn on_gap(&mut self, index: u64, why: &str) {
@@ -247,11 +256,15 @@ impl Backup {
 
     fn end_leadership(&mut self, next: Option<Leadership>) {
         self.cut(u64::MAX);
-        let left = self.periods.take().filter(Periods::is_shared).map(|it| it.present.name);
-        if let Some(left) = left.filter(|left| next.is_some_and(|it| it.term == left.term)) {
-            self.backlog.leave(left.timeline);
+        // A leader that branches in its term leaves the timeline to the copy that shares it.
+        if let Some(periods) = self.periods.take()
+            && periods.is_shared()
+            && next.is_some_and(|next| next.term == periods.present.name.term)
+        {
+            self.backlog.leave(periods.present.name.timeline);
         }
-        (self.leadership, self.chain) = (None, None);
+        self.leadership = None;
+        self.chain = None;
         self.leaderships += 1;
     }
 
@@ -261,8 +274,9 @@ impl Backup {
         self.leadership = Some(leads);
         self.chain = Some(Chain::new(self.settings, timeline, last.position.index, self.now));
         if let Some((_, now_ms)) = self.time_of_day.filter(|_| leads.term > 0) {
-            let own = self.points.iter().rev().take_while(|it| it.position.index >= leads.since);
-            let is_near = |it: &&Point| it.time_ms.abs_diff(now_ms) <= JUMP_MS;
+            let own =
+                self.points.iter().rev().take_while(|point| point.position.index >= leads.since);
+            let is_near = |point: &&Point| point.time_ms.abs_diff(now_ms) <= JUMP_MS;
             let first = own.take_while(is_near).last().copied();
             let first = first.unwrap_or(Point { time_ms: now_ms, ..last });
             self.period_number += 1;
@@ -281,7 +295,7 @@ impl Backup {
     /// all segments of the last leader, so readers prefer those, which have that leader's times.
     fn cut(&mut self, until: u64) {
         let Some(timeline) = self.chain.as_ref().map(|chain| chain.timeline) else { return };
-        let count = self.recent.partition_point(|it| it.index <= until);
+        let count = self.recent.partition_point(|change| change.index <= until);
         let changes: Vec<Change> = self.recent.drain(..count).collect();
         let (Some(first), Some(last)) = (changes.first(), changes.last()) else { return };
         let kind = Kind::Segment { after: first.after() };
@@ -303,7 +317,7 @@ impl Backup {
         let (Some(chain), Some(point)) = (&mut self.chain, point) else { return };
         self.bases += 1;
         let attempt = mix(self.settings.seed ^ mix(self.bases)) as u32;
-        if !view.facts().is_fenced && chain.begin_base(self.now, snapshot, (point, attempt)) {
+        if !view.facts().is_fenced && chain.begin_base(self.now, snapshot, point, attempt) {
             // A segment that ends at the base is joined to it by names alone.
             self.cut(position.index);
         }
@@ -328,7 +342,9 @@ impl Backup {
                     periods.on_written(now, name, written);
                     deleted.into_iter().for_each(|done| periods.on_deleted(done));
                 }
-                if let Some(periods) = self.periods.as_mut().filter(|it| it.is_rename_due(now)) {
+                if let Some(periods) =
+                    self.periods.as_mut().filter(|periods| periods.is_rename_due(now))
+                {
                     self.period_number += 1;
                     periods.rename(now, self.period_number);
                 }
@@ -355,7 +371,7 @@ impl Backup {
     fn periods_of(&mut self, name: HeartbeatName) -> Option<&mut Periods> {
         self.is_heartbeat_busy = false;
         let key = |name: &HeartbeatName| (name.timeline, name.term);
-        self.periods.as_mut().filter(|it| key(&it.present.name) == key(&name))
+        self.periods.as_mut().filter(|periods| key(&periods.present.name) == key(&name))
     }
 
     /// A member that stops does not wait for a bucket that fails.
@@ -370,19 +386,32 @@ impl Backup {
         self.now = self.now.max(now);
         let since = self.backlog.since().unwrap_or(self.now);
         work(self);
-        if self.stop.is_some() || self.uncut_since().is_some_and(|it| it + CUT_AFTER <= self.now) {
+        if self.stop.is_some()
+            || self.uncut_since().is_some_and(|since| since + CUT_AFTER <= self.now)
+        {
             self.cut(u64::MAX);
         }
         if let (Some(dropped), Some(chain)) = (self.backlog.dropped.take(), &mut self.chain) {
             chain.on_gap(since, dropped.index());
         }
-        let has_uploaded = self.backlog.since().is_none() && !self.is_uploader_busy();
-        let is_shared = self.periods.as_ref().is_some_and(Periods::is_shared);
-        if self.stop == Some(Stop::Uploading) && (has_uploaded || is_shared) {
-            let periods = self.periods.as_mut().filter(|it| it.may_write());
-            let last = periods.map(|periods| periods.hurry(self.now));
-            self.stop = Some(last.map_or(Stop::Done, |()| Stop::LastHeartbeat));
+        if self.stop == Some(Stop::Uploading) {
+            self.stop = Some(self.continue_stop());
         }
+    }
+
+    fn continue_stop(&mut self) -> Stop {
+        // The uploads would wait for a new timeline.
+        if self.periods.as_ref().is_some_and(Periods::is_shared) {
+            return Stop::Done;
+        }
+        if self.backlog.since().is_some() || self.is_uploader_busy() {
+            return Stop::Uploading;
+        }
+        let Some(periods) = self.periods.as_mut().filter(|periods| periods.may_write()) else {
+            return Stop::Done;
+        };
+        periods.hurry(self.now);
+        Stop::LastHeartbeat
     }
 
     fn is_uploader_busy(&self) -> bool {
@@ -398,21 +427,34 @@ impl Backup {
         if self.is_uploader_busy() {
             return None;
         }
-        let is_idle = self.uncut_since().is_none() && self.backlog.since().is_none();
-        if let (Some(periods), Some(chain)) = (&mut self.periods, &self.chain) {
-            let now = self.points.back().zip(self.time_of_day).filter(|_| is_idle);
-            let now = now.map(|(last, (_, time_ms))| Point { time_ms, ..*last });
-            let uploaded = chain.uploaded.filter(|it| it.position > periods.present.last.position);
-            now.or(uploaded).into_iter().for_each(|point| periods.extend(point));
-            let damaged = chain.tasks.damage.iter().rev().filter_map(Fault::object);
-            if let Some(work) =
-                periods.poll(self.now, || damaged.take(NAMED_MAX).copied().collect())
-            {
-                self.is_heartbeat_busy = true;
-                return Some(work);
-            }
+        if let Some(work) = self.poll_heartbeat() {
+            self.is_heartbeat_busy = true;
+            return Some(work);
         }
-        if self.may_write() { self.backlog.poll_upload(self.now) } else { None }
+        if !self.may_write() {
+            return None;
+        }
+        self.backlog.poll_upload(self.now)
+    }
+
+    fn poll_heartbeat(&mut self) -> Option<Work> {
+        let idle_at = self.idle_point();
+        let (periods, chain) = self.periods.as_mut().zip(self.chain.as_ref())?;
+        let uploaded = chain.uploaded.filter(|end| end.position > periods.present.last.position);
+        if let Some(point) = idle_at.or(uploaded) {
+            periods.extend(point);
+        }
+        let damaged = chain.tasks.damage.iter().rev().filter_map(Fault::object);
+        periods.poll(self.now, || damaged.take(NAMED_MAX).copied().collect())
+    }
+
+    /// The present state and time, if no change waits for the bucket.
+    fn idle_point(&self) -> Option<Point> {
+        if self.uncut_since().is_some() || self.backlog.since().is_some() {
+            return None;
+        }
+        let (_, time_ms) = self.time_of_day?;
+        Some(Point { time_ms, ..*self.points.back()? })
     }
 
     fn may_begin_upkeep(&self) -> bool {
@@ -420,8 +462,10 @@ impl Backup {
     }
 
     fn poll_upkeep(&mut self) -> Option<Output> {
-        let may_begin = self.may_begin_upkeep();
-        let chain = self.chain.as_mut().filter(|_| may_begin)?;
+        if !self.may_begin_upkeep() {
+            return None;
+        }
+        let chain = self.chain.as_mut()?;
         Some(match chain.poll(self.now, self.backlog.is_failing())? {
             Step::TakeSnapshot => Output::TakeSnapshot,
             Step::Work(upkeep) => {
@@ -432,11 +476,21 @@ impl Backup {
     }
 
     fn poll_event(&mut self) -> Option<Event> {
-        let of_chain = self.chain.iter_mut().flat_map(|it| [&mut it.events, &mut it.tasks.events]);
-        let of_periods = self.periods.iter_mut().map(|it| &mut it.events);
+        let of_chain =
+            self.chain.iter_mut().flat_map(|chain| [&mut chain.events, &mut chain.tasks.events]);
+        let of_periods = self.periods.iter_mut().map(|periods| &mut periods.events);
         let mut queues = of_periods.chain([&mut self.backlog.events]).chain(of_chain);
         queues.find(|events| !events.is_empty()).map(|events| events.remove(0))
     }
+}
+
+/// Whether a period can go on over the milliseconds that have `passed` between two times of day.
+fn is_steady(then_ms: u64, passed: u64, now_ms: u64) -> bool {
+    // Another member may have led meanwhile.
+    if passed > PAUSE_MS_MAX {
+        return false;
+    }
+    (then_ms + passed).abs_diff(now_ms) <= JUMP_MS + passed / 10
 }
 
 impl Machine for Backup {
@@ -482,7 +536,7 @@ impl Machine for Backup {
             (self.uncut_since().map(|since| since + CUT_AFTER), "cut"),
             (self.backlog.poll_timeout(self.may_write() && !self.is_heartbeat_busy), "backlog"),
             (self.periods.as_ref().map(heartbeat), "heartbeat"),
-            (chain.and_then(|it| it.poll_timeout(self.backlog.is_failing())), "upkeep"),
+            (chain.and_then(|chain| chain.poll_timeout(self.backlog.is_failing())), "upkeep"),
         ];
         wakes.into_iter().filter_map(|(at, timer)| Some(Wake { at: at?, timer })).min()
     }

@@ -54,10 +54,11 @@ pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) ->
     for segment in &span.segments {
         let last = segment.name.last;
         // A leader's first segment has earlier changes with its own times. Readers find it by name.
-        let term = terms.get(terms.partition_point(|it| *it <= before.position.index));
-        if term.is_some_and(|it| *it <= last.position.index) {
+        let term = terms.get(terms.partition_point(|start| *start <= before.position.index));
+        if term.is_some_and(|start| *start <= last.position.index) {
             runs.push(Run { after, parts: core::mem::take(&mut parts), bytes_max });
-            (after, bytes) = (before.position, 0);
+            after = before.position;
+            bytes = 0;
         }
         let has_base = bases.peek().is_some_and(|base| *base <= last.position.index);
         while bases.next_if(|base| *base <= last.position.index).is_some() {}
@@ -72,7 +73,8 @@ pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) ->
         }
         if stays || parts.len() >= parts_max || bytes >= bytes_max {
             runs.push(Run { after, parts: core::mem::take(&mut parts), bytes_max });
-            (after, bytes) = (last.position, 0);
+            after = last.position;
+            bytes = 0;
         }
         before = last;
     }
@@ -94,13 +96,15 @@ impl Run {
             part.changes.retain(|change| change.index > last.position.index);
             // Encoded bodies add up to the body with all their changes.
             part.encode(&mut body).expect("a vector grows");
-            (last, count) = (name.last, count + 1);
+            last = name.last;
+            count += 1;
             if body.len() as u64 >= self.bytes_max || number + 1 == self.parts.len() {
                 if count > 1 {
                     bucket.put(&Name { last, kind: Kind::Segment { after }, ..*name }, &body)?;
                 }
                 body.clear();
-                (after, count) = (last.position, 0);
+                after = last.position;
+                count = 0;
             }
         }
         Ok(())
@@ -111,12 +115,14 @@ impl Run {
 /// last part does, and is longer.
 pub(super) fn replaced(objects: &[Object]) -> Vec<Replaced> {
     let same_end = objects.chunk_by(|a, b| a.name.last == b.name.last);
-    let has_two = |all: &&[Object]| all.get(1).is_some_and(|it| it.name.after().is_some());
+    let has_two = |all: &&[Object]| all.get(1).is_some_and(|second| second.name.after().is_some());
     let find_parts = |merged: Name| {
         let from = merged.after().map_or(0, |after| after.index);
-        let later = objects[objects.partition_point(|it| it.name.index() <= from)..].iter();
-        let within = later.map(|it| it.name).take_while(|it| it.index() <= merged.index());
-        let is_part = |it: &Name| *it != merged && it.after().is_some_and(|it| it.index >= from);
+        let later = objects[objects.partition_point(|object| object.name.index() <= from)..].iter();
+        let within =
+            later.map(|object| object.name).take_while(|name| name.index() <= merged.index());
+        let is_part =
+            |name: &Name| *name != merged && name.after().is_some_and(|after| after.index >= from);
         Replaced { merged, parts: within.filter(is_part).collect() }
     };
     same_end.filter(has_two).map(|all| find_parts(all[0].name)).collect()
@@ -126,11 +132,12 @@ impl Replaced {
     /// Reads the merged segment back, and deletes the parts that it has.
     pub(super) fn delete_parts(&self, bucket: &dyn Bucket) -> Result<(), Fault> {
         let body = Body::read(bucket, &self.merged)?;
-        let is_in_it =
-            |it: &&Name| it.after().is_some_and(|it| body.has(it)) && body.has(it.last.position);
+        let is_merged = |part: &&Name| {
+            part.after().is_some_and(|after| body.has(after)) && body.has(part.last.position)
+        };
         // While the last part is there, the next survey finds what a failure has left.
         let (last, others): (Vec<Name>, Vec<Name>) =
-            self.parts.iter().filter(is_in_it).partition(|it| it.last == self.merged.last);
+            self.parts.iter().filter(is_merged).partition(|part| part.last == self.merged.last);
         bucket.delete(&others)?;
         bucket.delete(&last)
     }

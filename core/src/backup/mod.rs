@@ -21,7 +21,8 @@
 //!   when it was recovered from one member, never mix with those that took their places.
 //! - The state never waits for the backup. A change that finds no room leaves a gap.
 //!
-//! Compression and encryption belong to the shell's [`Bucket`]. `docs/backups.md` has the format.
+//! Compression and encryption belong to the shell's [`Bucket`]. The format is described in
+//! `docs/internals/backups.md`.
 
 mod backlog;
 mod base;

@@ -118,10 +118,15 @@ impl Periods {
     /// Begins the next period.
     pub(super) fn begin(&mut self, now: Time, number: u32, at: Point) {
         let present = &mut self.present;
-        (present.name.number, present.name.index) = (number, at.position.index);
+        present.name.number = number;
+        present.name.index = at.position.index;
         present.term_before = present.name.term;
-        (present.first, present.last, self.heartbeat_at) = (at, at, now);
-        (present.renames, self.named_at, self.is_name_written) = (0, now, false);
+        present.first = at;
+        present.last = at;
+        self.heartbeat_at = now;
+        present.renames = 0;
+        self.named_at = now;
+        self.is_name_written = false;
     }
 
     /// Whether the heartbeat's name may have too many versions. Servers refuse a further version
@@ -135,7 +140,8 @@ impl Periods {
     pub(super) fn rename(&mut self, now: Time, number: u32) {
         self.present.name.number = number;
         self.present.renames += 1;
-        (self.named_at, self.is_name_written) = (now, false);
+        self.named_at = now;
+        self.is_name_written = false;
     }
 
     /// The name that is deleted after the first write of the present one. The name between them
@@ -194,11 +200,13 @@ impl Periods {
 
     /// `damaged` returns the objects that a heartbeat names.
     pub(super) fn poll(&self, now: Time, damaged: impl FnOnce() -> Vec<Name>) -> Option<Work> {
+        if now < self.poll_timeout() {
+            return None;
+        }
         let Leadership { origin, term_before, since, .. } = self.leadership;
         let (own, revision) = (self.present.name, self.present.first.revision);
         let check = |predecessor| Work::Check(Check { own, since, revision, predecessor });
         match self.standing {
-            _ if now < self.poll_timeout() => None,
             Standing::Shared => None,
             Standing::Unchecked { is_probe_due: true, .. } => {
                 let name = HeartbeatName { number: 0, ..self.present.name };
@@ -206,7 +214,7 @@ impl Periods {
             }
             // The first term has no leader, and the term of a branch has none of this timeline.
             Standing::Unchecked { .. } => {
-                Some(check(Some(term_before).filter(|it| *it > origin.term.max(1))))
+                Some(check(Some(term_before).filter(|term| *term > origin.term.max(1))))
             }
             Standing::Writing if self.heartbeat_at <= now => {
                 let heartbeat = Heartbeat { damaged: damaged(), ..self.present.clone() };
@@ -219,22 +227,21 @@ impl Periods {
     pub(super) fn on_written(&mut self, now: Time, name: HeartbeatName, done: Result<(), Fault>) {
         let rest = if done.is_ok() { HEARTBEAT_INTERVAL } else { RETRY };
         if let Standing::Unchecked { is_probe_due, failures } = &mut self.standing {
-            (*is_probe_due, *failures) = (false, done.is_ok().then(|| failures.unwrap_or(0)));
+            *is_probe_due = false;
+            *failures = done.is_ok().then(|| failures.unwrap_or(0));
             self.check_at = if done.is_ok() { now } else { now + RETRY };
         } else if name == self.present.name {
             self.heartbeat_at = now + rest;
             self.is_name_written |= done.is_ok();
         }
-        match (done, core::mem::replace(&mut self.is_failing, false)) {
-            (Ok(()), was_failing) => {
+        let was_failing = core::mem::replace(&mut self.is_failing, done.is_err());
+        match done {
+            Ok(()) => {
                 self.written_at = now;
                 self.events.extend(was_failing.then_some(Event::Resumed));
             }
-            (Err(fault), was_failing) => {
-                self.is_failing = true;
-                let failed = Event::Failed { what: "write its heartbeat", fault };
-                self.events.extend((!was_failing).then_some(failed));
-            }
+            Err(_) if was_failing => {}
+            Err(fault) => self.events.push(Event::Failed { what: "write its heartbeat", fault }),
         }
     }
 
@@ -286,7 +293,10 @@ impl Periods {
             }
             (Err(_), Standing::Unchecked { failures, .. }) if failures < Some(CHECKS_MAX) => {
                 self.check_at = now;
-                Standing::Unchecked { is_probe_due: true, failures: failures.map(|it| it + 1) }
+                Standing::Unchecked {
+                    is_probe_due: true,
+                    failures: failures.map(|count| count + 1),
+                }
             }
             _ => Standing::Writing,
         };
@@ -313,7 +323,7 @@ impl Check {
         let read = leaders.values().filter_map(|name| Heartbeat::read(bucket, *name).transpose());
         let read: Vec<Heartbeat> = read.collect::<Result<_, _>>()?;
         let is_further = |last: Point| last.position.index >= since || last.revision > revision;
-        if is_ahead || read.last().is_some_and(|it| is_further(it.last)) {
+        if is_ahead || read.last().is_some_and(|heartbeat| is_further(heartbeat.last)) {
             return Ok(Writers::Other);
         }
         // Restores refuse all that follows the writes of two copies, whoever has added it.
@@ -321,12 +331,13 @@ impl Check {
             return Ok(Writers::Other);
         }
         let newest = leaders.into_values().last();
-        if predecessor.is_none_or(|term| newest.is_some_and(|it| it.term >= term)) {
+        if predecessor.is_none_or(|term| newest.is_some_and(|newest| newest.term >= term)) {
             return Ok(Writers::AsExpected);
         }
         // Credentials may be limited to one folder.
         let timelines = bucket.timelines().unwrap_or_default();
-        let has_other_key = |it: &&Timeline| it.id == own.timeline.id && **it != own.timeline;
+        let has_other_key =
+            |other: &&Timeline| other.id == own.timeline.id && **other != own.timeline;
         let other = timelines.iter().find(has_other_key).copied();
         // Earlier releases write objects, but no heartbeats.
         let is_older = newest.is_none() && other.is_none() && timelines.contains(&own.timeline);

@@ -49,7 +49,10 @@ impl Goal {
 
     pub(super) const fn admits(self, point: Point) -> bool {
         let index = point.position.index;
-        index <= self.from || index <= self.until && self.target.admits(point)
+        if index <= self.from {
+            return true;
+        }
+        index <= self.until && self.target.admits(point)
     }
 }
 
@@ -84,7 +87,7 @@ impl Route {
         bucket: &dyn BucketRead,
         visit: &mut dyn FnMut(&Name, &Change),
     ) -> Result<Point, Fault> {
-        let names: Vec<Name> = self.segments.iter().map(|it| it.name).collect();
+        let names: Vec<Name> = self.segments.iter().map(|segment| segment.name).collect();
         let mut point = self.base.point;
         for (name, bytes) in names.iter().zip(bucket.get(names.clone())) {
             for change in &Body::parse(name, bytes?)?.changes {
@@ -106,7 +109,7 @@ impl Route {
 
     /// Makes the first pass.
     pub fn restore(&self, bucket: &dyn BucketRead, history: History) -> Result<Restore, Fault> {
-        let parts: Vec<Name> = self.base.parts.iter().map(|it| it.name).collect();
+        let parts: Vec<Name> = self.base.parts.iter().map(|part| part.name).collect();
         let mut rows = Rows::default();
         for name in &parts {
             let body = Body::read(bucket, name)?;
@@ -163,10 +166,12 @@ impl Restore {
     pub fn records(&self, source: usize, bytes: Bytes) -> Result<Vec<(Bytes, Bytes)>, Fault> {
         let (name, after) = &self.sources[source];
         let Body { changes, rows } = Body::parse(name, bytes)?;
-        let is_due = |it: &Change| *after < it.index && it.index <= self.point.position.index;
-        let rows =
-            rows.into_iter().chain(changes.into_iter().filter(is_due).flat_map(|it| it.rows));
-        let needed = rows.filter(|row| row.record().is_some_and(|it| self.is_needed(it)));
+        let is_due =
+            |change: &Change| *after < change.index && change.index <= self.point.position.index;
+        let rows = rows
+            .into_iter()
+            .chain(changes.into_iter().filter(is_due).flat_map(|change| change.rows));
+        let needed = rows.filter(|row| row.record().is_some_and(|record| self.is_needed(record)));
         Ok(needed.filter_map(|row| Some((row.key, row.value?))).collect())
     }
 

@@ -41,7 +41,7 @@ pub(super) fn expired(
     heartbeats: &[(HeartbeatName, u64)],
     cutoff: u64,
 ) -> Option<Expired> {
-    let is_old = |it: &Object| it.stored_ms.max(it.name.last.time_ms) < cutoff;
+    let is_old = |object: &Object| object.stored_ms.max(object.name.last.time_ms) < cutoff;
     let is_old_base = |base: &&Base| base.parts.iter().all(is_old);
     let old_bases = catalog.spans.iter().flat_map(|span| &span.bases).filter(is_old_base);
     let newest_old = old_bases.map(|base| base.point.time_ms).max()?;
@@ -53,33 +53,47 @@ pub(super) fn expired(
         if !has_ended {
             let base = span.bases.iter().take_while(is_old_base).last().unwrap_or(&span.bases[0]);
             kept_from = kept_from.min(base.point.position.index);
-            replacements.extend(base.parts.iter().map(|it| it.name));
+            replacements.extend(base.parts.iter().map(|part| part.name));
         }
     }
-    let unneeded = catalog.objects.iter().filter(|it| is_old(it) && it.name.index() < kept_from);
-    let names: Vec<Name> = unneeded.map(|it| it.name).rev().collect();
+    let unneeded =
+        catalog.objects.iter().filter(|object| is_old(object) && object.name.index() < kept_from);
+    let names: Vec<Name> = unneeded.map(|object| object.name).rev().collect();
+    let heartbeats = expired_heartbeats(heartbeats, kept_from, cutoff);
+    if names.is_empty() && heartbeats.is_empty() {
+        return None;
+    }
+    Some(Expired { replacements, names, heartbeats })
+}
+
+/// The old probes, and the old heartbeats of periods that end before entry `kept_from`.
+fn expired_heartbeats(
+    all: &[(HeartbeatName, u64)],
+    kept_from: u64,
+    cutoff: u64,
+) -> Vec<HeartbeatName> {
+    let probes = all.iter().filter(|(name, _)| name.is_probe());
+    let periods = all.iter().filter(|(name, _)| !name.is_probe());
     // A period ends before the next one begins. The newest heartbeat stays, with the origin.
-    let periods: Vec<_> = heartbeats.iter().filter(|(name, _)| !name.is_probe()).collect();
-    let ended = periods.windows(2).filter(|it| it[1].0.index < kept_from).map(|it| it[0]);
-    let unneeded = ended.chain(heartbeats.iter().filter(|(name, _)| name.is_probe()));
-    let heartbeats: Vec<_> = unneeded.filter(|it| it.1 < cutoff).map(|it| it.0).collect();
-    let is_any = !names.is_empty() || !heartbeats.is_empty();
-    is_any.then_some(Expired { replacements, names, heartbeats })
+    let ends = periods.clone().skip(1).map(|(next, _)| next.index);
+    let ended = periods.zip(ends).filter(|(_, end)| *end < kept_from).map(|(period, _)| period);
+    let old = ended.chain(probes).filter(|(_, stored_ms)| *stored_ms < cutoff);
+    old.map(|(name, _)| *name).collect()
 }
 
 /// Finds the parts that were stored before `cutoff` for a base that was given up. They may be what
 /// fills the bucket.
 pub(super) fn abandoned(catalog: &Catalog, cutoff: u64) -> Option<Expired> {
-    let attempt = |it: &Object| match it.name.kind {
-        Kind::Part { attempt, .. } => Some((it.name.last, attempt)),
+    let attempt = |object: &Object| match object.name.kind {
+        Kind::Part { attempt, .. } => Some((object.name.last, attempt)),
         Kind::Segment { .. } => None,
     };
-    let is_left = |it: &Object| {
-        matches!(it.name.kind, Kind::Part { is_last: false, .. }) && it.stored_ms < cutoff
+    let is_left = |object: &Object| {
+        matches!(object.name.kind, Kind::Part { is_last: false, .. }) && object.stored_ms < cutoff
     };
     let bases = catalog.objects.chunk_by(|a, b| attempt(a) == attempt(b));
     let parts = bases.filter(|parts| parts.iter().all(is_left)).flatten();
-    let names: Vec<Name> = parts.map(|it| it.name).collect();
+    let names: Vec<Name> = parts.map(|part| part.name).collect();
     (!names.is_empty()).then(|| Expired { names, ..Expired::default() })
 }
 
@@ -93,7 +107,7 @@ impl Expired {
     pub(super) fn delete(&self, bucket: &dyn Bucket) -> Result<(), Fault> {
         self.replacements.iter().try_for_each(|name| Body::read(bucket, name).map(drop))?;
         // If the rest fails, it is unused. A base that lacks another part would look damaged.
-        let is_last = |it: &&Name| matches!(it.kind, Kind::Part { is_last: true, .. });
+        let is_last = |name: &&Name| matches!(name.kind, Kind::Part { is_last: true, .. });
         let (last_parts, others): (Vec<Name>, Vec<Name>) = self.names.iter().partition(is_last);
         bucket.delete(&last_parts)?;
         bucket.delete(&others)?;

@@ -13,7 +13,7 @@ use super::bucket::{Bucket, Fault, Folder, Listed, Object};
 use super::catalog::{Catalog, Span};
 use super::heartbeat::{HEARTBEATS_MAX, HeartbeatName};
 use super::interface::Settings;
-use super::name::{Name, Point, Position, Timeline};
+use super::name::{Kind, Name, Point, Position, Timeline};
 use super::retention::Expired;
 use super::tasks::{Share, Task};
 use super::{losses, merge, retention};
@@ -59,8 +59,7 @@ pub(super) struct Survey {
 
 /// A leader's findings in the bucket.
 pub(super) struct Findings {
-    /// If it had uploaded: the span that leads there, if there is one.
-    pub(super) own: Option<Option<OwnSpan>>,
+    pub(super) own: Uploads,
     pub(super) spans: usize,
     pub(super) objects: usize,
     /// Whether the middle of the list was left out.
@@ -75,13 +74,23 @@ pub(super) struct Findings {
     pub(super) tasks: Vec<Task>,
 }
 
+/// The place of a leader's uploads in the bucket.
+pub(super) enum Uploads {
+    /// It had made none before the survey.
+    None,
+    In(OwnSpan),
+    /// No base leads to them.
+    Stranded,
+}
+
 pub(super) struct OwnSpan {
     pub(super) first: Point,
     /// The space that its newest base takes, and when that was stored.
     pub(super) base_bytes: u64,
     pub(super) base_stored_ms: u64,
     /// The number of segments since, and the space that they take.
-    pub(super) segments: (u64, u64),
+    pub(super) segments: u64,
+    pub(super) segments_bytes: u64,
     /// Whether that base has reached its age, or a newer one is damaged.
     pub(super) needs_base: bool,
 }
@@ -113,11 +122,17 @@ impl Window {
 impl Survey {
     pub(super) fn run(self, bucket: &dyn Bucket, now_ms: u64) -> Result<Findings, Fault> {
         let (mut segments, mut parts) = (Window::default(), Window::default());
-        let (mut heartbeats, mut count, mut bucket_ms) = (Vec::new(), 0, self.bucket_ms);
+        let mut heartbeats = Vec::new();
+        let mut count = 0;
+        let mut bucket_ms = self.bucket_ms;
         bucket.visit(Folder::Timeline(self.timeline), &mut |listed| match listed {
             Listed::Object(object) => {
-                (count, bucket_ms) = (count + 1, bucket_ms.max(object.stored_ms));
-                if object.name.after().is_some() { &mut segments } else { &mut parts }.push(object);
+                count += 1;
+                bucket_ms = bucket_ms.max(object.stored_ms);
+                match object.name.kind {
+                    Kind::Segment { .. } => segments.push(object),
+                    Kind::Part { .. } => parts.push(object),
+                }
             }
             Listed::Heartbeat(name, stored_ms) if heartbeats.len() < HEARTBEATS_MAX => {
                 bucket_ms = bucket_ms.max(stored_ms);
@@ -126,20 +141,27 @@ impl Survey {
             _ => {}
         })?;
         heartbeats.sort_unstable();
-        [&mut segments, &mut parts].into_iter().for_each(Window::trim);
+        segments.trim();
+        parts.trim();
         let is_partial = segments.is_partial || parts.is_partial;
         let mut objects = segments.objects;
         objects.append(&mut parts.objects);
         objects.sort_unstable();
-        let is_listed = |name: &Name| objects.binary_search_by_key(name, |it| it.name).is_ok();
-        let damage = self.damage.iter().filter(|it| it.object().is_some_and(is_listed));
+        let is_listed =
+            |name: &Name| objects.binary_search_by_key(name, |object| object.name).is_ok();
+        let damage = self.damage.iter().filter(|fault| fault.object().is_some_and(is_listed));
         let damage: Vec<Fault> = damage.cloned().collect();
         let catalog = Catalog::load_without(bucket, objects, &damage)?;
-        let own = self.uploaded.map(|it| catalog.span_of(bucket, it)).transpose()?;
+        let own = self.uploaded.map(|end| catalog.span_of(bucket, end)).transpose()?;
         let tasks = self.plan(&catalog, own.flatten(), &heartbeats, now_ms, bucket_ms);
-        let last_ms = catalog.objects.last().map_or(0, |it| it.name.last.time_ms);
+        let last_ms = catalog.objects.last().map_or(0, |object| object.name.last.time_ms);
+        let own = match own.flatten().and_then(|span| self.describe(span, &catalog, bucket_ms)) {
+            Some(span) => Uploads::In(span),
+            None if self.uploaded.is_some() => Uploads::Stranded,
+            None => Uploads::None,
+        };
         Ok(Findings {
-            own: own.map(|span| self.describe(span?, &catalog, bucket_ms)),
+            own,
             spans: catalog.spans.len(),
             objects: count,
             is_partial,
@@ -163,22 +185,24 @@ impl Survey {
         let cutoff = |age| retention::cutoff_ms(now_ms, bucket_ms, millis(age));
         let abandoned = retention::abandoned(catalog, cutoff(SURVEY_INTERVAL_MAX.min(retention)));
         let expired = retention::expired(catalog, heartbeats, cutoff(retention));
-        let [abandoned, expired] = [abandoned, expired].map(|it| it.filter(|_| self.may_expire));
+        let (abandoned, expired) =
+            if self.may_expire { (abandoned, expired) } else { (None, None) };
         let gone_until = expired.as_ref().map_or(0, Expired::until);
         let mut sound = catalog.objects.clone();
-        sound.retain(|it| !catalog.faults.iter().any(|fault| fault.is_about(&it.name)));
+        sound.retain(|object| !catalog.faults.iter().any(|fault| fault.is_about(&object.name)));
         // Parts go first, since their merged segment may expire.
         let mut tasks: Vec<_> =
             merge::replaced(&sound).into_iter().map(Task::DeleteParts).collect();
         tasks.extend(abandoned.into_iter().chain(expired).map(Task::Expire));
         tasks.extend(self.checks(catalog, own, gone_until));
-        let periods = heartbeats.iter().map(|(name, _)| name).filter(|it| !it.is_probe());
-        let mut terms: Vec<_> = periods.map(|it| (it.term, it.index)).collect();
+        let periods = heartbeats.iter().map(|(name, _)| name).filter(|name| !name.is_probe());
+        let mut terms: Vec<_> = periods.map(|name| (name.term, name.index)).collect();
         terms.dedup_by_key(|(term, _)| *term);
         let terms: Vec<u64> = terms.into_iter().map(|(_, index)| index).collect();
-        let runs = |it| merge::runs(it, self.merged_until.max(gone_until), &terms, segment_bytes);
+        let runs =
+            |span| merge::runs(span, self.merged_until.max(gone_until), &terms, segment_bytes);
         // Merged segments of a history that a recovery has left would look like the newest objects.
-        let is_earlier = |it: &&Span| own.is_some_and(|own| it.last() < own.first());
+        let is_earlier = |span: &&Span| own.is_some_and(|own| span.last() < own.first());
         let spans = catalog.spans.iter().filter(is_earlier).chain(own);
         tasks.extend(spans.flat_map(runs).map(Task::Merge));
         if cfg!(debug_assertions) {
@@ -193,44 +217,48 @@ impl Survey {
     fn checks(&self, catalog: &Catalog, own: Option<&Span>, from: u64) -> Vec<Task> {
         let newest = own.or(catalog.spans.last()).and_then(|span| span.bases.last());
         let Some(newest) = newest.map(|base| base.parts[0].name) else { return Vec::new() };
-        let mut used: Vec<&Object> = catalog.spans.iter().flat_map(|it| &it.segments).collect();
-        used.extend(catalog.spans.iter().flat_map(|it| &it.bases).flat_map(|it| &it.parts));
-        used.retain(|it| it.name.index() > from);
+        let mut used: Vec<&Object> = catalog.spans.iter().flat_map(|span| &span.segments).collect();
+        used.extend(catalog.spans.iter().flat_map(|span| &span.bases).flat_map(|base| &base.parts));
+        used.retain(|object| object.name.index() > from);
         used.sort_unstable();
-        let (older, current) = used.split_at(used.partition_point(|it| it.name < newest));
+        let (older, current) = used.split_at(used.partition_point(|object| object.name < newest));
         let least = CHECKED_SEGMENTS * self.settings.segment_bytes;
         let surveys = millis(round(&self.settings)) / millis(interval(&self.settings)).max(1);
-        let needed = current.iter().map(|it| it.bytes).sum::<u64>() / surveys.max(1);
-        let shares = [(Share::Current, current, least.max(needed)), (Share::Older, older, least)];
-        let next = |(share, objects, mut bytes): (Share, &[&Object], u64)| {
-            let until = self.checked_until[share as usize]?;
-            let left = &objects[objects.partition_point(|it| Some(it.name) <= until)..];
-            let fits = |it: &&&Object| {
-                let rest = bytes.saturating_sub(it.bytes);
-                core::mem::replace(&mut bytes, rest) > 0
-            };
-            let names = left.iter().take(CHECKED_MAX).take_while(fits).map(|it| it.name);
-            let names: Vec<Name> = names.collect();
-            let is_last = names.len() == left.len();
-            Some(Task::Check { names, share, is_last })
-        };
-        shares.into_iter().filter_map(next).collect()
+        let needed = current.iter().map(|object| object.bytes).sum::<u64>() / surveys.max(1);
+        let current = self.check(Share::Current, current, least.max(needed));
+        current.into_iter().chain(self.check(Share::Older, older, least)).collect()
+    }
+
+    /// Continues the reading of a share that is due, by about so many bytes.
+    fn check(&self, share: Share, objects: &[&Object], mut bytes: u64) -> Option<Task> {
+        let until = self.checked_until[share as usize]?;
+        let left = &objects[objects.partition_point(|object| Some(object.name) <= until)..];
+        let mut names = Vec::new();
+        for object in left.iter().take(CHECKED_MAX) {
+            if bytes == 0 {
+                break;
+            }
+            bytes = bytes.saturating_sub(object.bytes);
+            names.push(object.name);
+        }
+        Some(Task::Check { is_last: names.len() == left.len(), names, share })
     }
 
     fn describe(&self, span: &Span, catalog: &Catalog, bucket_ms: u64) -> Option<OwnSpan> {
         let base = span.bases.last()?;
         let (index, base_stored_ms) = (base.point.position.index, base.parts.last()?.stored_ms);
-        let since = span.segments.iter().filter(|it| it.name.index() > index);
-        let segments = since.fold((0, 0), |(count, bytes), it| (count + 1, bytes + it.bytes));
+        let since = span.segments.iter().filter(|segment| segment.name.index() > index);
+        let segments = since.clone().count() as u64;
         let age_max = millis(DAY.min(self.settings.retention));
-        let is_aged = segments.0 > 0 && bucket_ms.saturating_sub(base_stored_ms) >= age_max;
+        let is_aged = segments > 0 && bucket_ms.saturating_sub(base_stored_ms) >= age_max;
         let is_newer_base = |name: &Name| name.after().is_none() && name.index() > index;
         let is_replaced = catalog.faults.iter().filter_map(Fault::object).any(is_newer_base);
         Some(OwnSpan {
             first: span.first(),
-            base_bytes: base.parts.iter().map(|it| it.bytes).sum(),
+            base_bytes: base.parts.iter().map(|part| part.bytes).sum(),
             base_stored_ms,
             segments,
+            segments_bytes: since.map(|segment| segment.bytes).sum(),
             needs_base: is_aged || is_replaced,
         })
     }

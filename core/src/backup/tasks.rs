@@ -72,7 +72,7 @@ impl Task {
             // Uploads report a bucket that is away, and credentials need not allow reads.
             Self::Sample(name) => {
                 let fault = Body::read(bucket, name).err();
-                return Ok(fault.into_iter().filter(|it| it.object().is_some()).collect());
+                return Ok(fault.into_iter().filter(|fault| fault.object().is_some()).collect());
             }
             Self::Expire(expired) => expired.delete(bucket),
             Self::Merge(run) => run.merge(bucket),
@@ -167,7 +167,8 @@ impl Tasks {
         timeline: Timeline,
         uploaded: Option<Position>,
     ) -> Survey {
-        let due = |it: Round| (it.until.is_some() || it.next_at <= now).then_some(it.until);
+        let due =
+            |round: Round| (round.until.is_some() || round.next_at <= now).then_some(round.until);
         Survey {
             settings,
             timeline,
@@ -184,9 +185,11 @@ impl Tasks {
         if findings.bucket_ms > self.bucket_ms(now) {
             self.bucket_clock = Some((findings.bucket_ms, now));
         }
-        (self.losses, self.objects) = (findings.losses, findings.objects);
+        self.losses = findings.losses;
+        self.objects = findings.objects;
         self.planned.extend(findings.tasks.drain(..));
-        self.damage.retain(|known| findings.damage.iter().any(|it| it.object() == known.object()));
+        self.damage
+            .retain(|known| findings.damage.iter().any(|found| found.object() == known.object()));
         self.unreadable.clear();
         self.note_damage(core::mem::take(&mut findings.damage));
     }
@@ -235,7 +238,7 @@ impl Tasks {
         assert_eq!(self.events, [], "events of tasks are not reported");
         assert_eq!(self.notices, [], "damage is not reported");
         if let Some((newest, older)) = damage.split_last() {
-            let is_repeated = older.iter().any(|it| it.object() == newest.object());
+            let is_repeated = older.iter().any(|fault| fault.object() == newest.object());
             assert!(!is_repeated && damage.len() <= DAMAGE_MAX, "too much is noted: {damage:?}");
         }
         let has_frequent_surveys = survey::interval(settings) <= SAMPLE_INTERVAL;
@@ -244,8 +247,9 @@ impl Tasks {
             "at {now}, the samples {samples:?} do not come before a survey"
         );
         let latest = now + survey::round(settings);
-        let is_timed =
-            |it: &Round| it.next_at <= latest && (it.until.is_none() || it.next_at > Time::ZERO);
+        let is_timed = |round: &Round| {
+            round.next_at <= latest && (round.until.is_none() || round.next_at > Time::ZERO)
+        };
         assert!(rounds.iter().all(is_timed), "at {now}, the rounds of reading are {rounds:?}");
         assert!(
             *expire_at <= if *expire_failures == 0 { now } else { latest },
@@ -256,10 +260,13 @@ impl Tasks {
     fn on_failed(&mut self, now: Time, settings: &Settings, task: &Task, fault: Fault) {
         self.events.push(Event::Failed { what: task.verb(), fault });
         // Merges only add to a bucket from which nothing can be deleted.
-        let is_futile = |it: &Task| {
-            discriminant(it) == discriminant(task) || task.deletes() && matches!(it, Task::Merge(_))
+        let is_futile = |other: &Task| {
+            if discriminant(other) == discriminant(task) {
+                return true;
+            }
+            task.deletes() && matches!(other, Task::Merge(_))
         };
-        self.planned.retain(|it| !is_futile(it));
+        self.planned.retain(|other| !is_futile(other));
         if let Task::Expire(_) = task {
             let rest = survey::interval(settings) * ((1 << self.expire_failures.min(8)) - 1);
             self.expire_at = now + rest.min(survey::round(settings));
@@ -269,7 +276,7 @@ impl Tasks {
 
     fn note_damage(&mut self, found: Vec<Fault>) {
         for fault in found {
-            if !self.damage.iter().any(|it| it.object() == fault.object()) {
+            if !self.damage.iter().any(|known| known.object() == fault.object()) {
                 // The newest damage matters most.
                 self.damage.drain(..(self.damage.len() + 1).saturating_sub(DAMAGE_MAX));
                 self.notices.push(Notice::Damaged(fault.clone()));

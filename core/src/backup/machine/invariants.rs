@@ -42,14 +42,14 @@ impl Backup {
     /// A leader's parts exist only with its leadership, and belong to it.
     fn check_leadership(&self) {
         let Self { leadership, settings, .. } = *self;
-        let timeline = leadership.map(|it| Timeline { id: it.timeline, key: settings.key });
+        let timeline = leadership.map(|leads| Timeline { id: leads.timeline, key: settings.key });
         let written = self.chain.as_ref().map(|chain| chain.timeline);
         assert_eq!(written, timeline, "the timeline that is written is not the leadership's");
         let is_counted = leadership.is_none() || self.leaderships > 0;
         assert!(is_counted, "the jobs of {leadership:?} would pass for those of the next one");
         assert_eq!(
             self.periods.as_ref().map(|periods| periods.leadership),
-            leadership.filter(|it| it.term > 0 && self.time_of_day.is_some()),
+            leadership.filter(|leads| leads.term > 0 && self.time_of_day.is_some()),
             "the heartbeats are not the leadership's"
         );
     }
@@ -101,7 +101,7 @@ impl Backup {
         } else if is_idle && self.backlog.since().is_none() {
             let (applied, time_of_day) = (self.points.back(), self.time_of_day);
             assert!(
-                applied.is_some_and(|it| it.position == end.position)
+                applied.is_some_and(|applied| applied.position == end.position)
                     && time_of_day.is_some_and(|(_, now_ms)| now_ms <= end.time_ms),
                 "all is uploaded up to {applied:?} at {time_of_day:?}, the period ends at {end:?}"
             );

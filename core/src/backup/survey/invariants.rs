@@ -40,9 +40,11 @@ impl Plan<'_> {
             );
             match task {
                 Task::Merge(run) => runs.push(run),
-                Task::DeleteParts(it) => replaced.push(it),
-                Task::Expire(it) if it.replacements.is_empty() => self.check_abandoned(it),
-                Task::Expire(it) => expired = Some(it),
+                Task::DeleteParts(parts) => replaced.push(parts),
+                Task::Expire(objects) if objects.replacements.is_empty() => {
+                    self.check_abandoned(objects)
+                }
+                Task::Expire(objects) => expired = Some(objects),
                 _ => {}
             }
         }
@@ -51,7 +53,7 @@ impl Plan<'_> {
         [Share::Current, Share::Older].into_iter().for_each(|share| self.check_reads(share));
         let mut runs = &runs[..];
         let earlier =
-            catalog.spans.iter().filter(|it| own.is_some_and(|own| it.last() < own.first()));
+            catalog.spans.iter().filter(|span| own.is_some_and(|own| span.last() < own.first()));
         for span in earlier.chain(own) {
             self.check_merges(span, &mut runs);
         }
@@ -61,7 +63,8 @@ impl Plan<'_> {
     /// Only the last of several consecutive old bases stays. Old objects before that base expire.
     fn check_expired(&self, expired: Option<&Expired>) {
         let cutoff = self.ago_ms(self.survey.settings.retention);
-        let is_old = |it: &Object| it.stored_ms < cutoff && it.name.last.time_ms < cutoff;
+        let is_old =
+            |object: &Object| object.stored_ms < cutoff && object.name.last.time_ms < cutoff;
         let kept_from = match (expired, &self.catalog.spans[..]) {
             (_, [only]) if self.survey.may_expire => {
                 let old = only.bases.iter().take_while(|base| base.parts.iter().all(is_old));
@@ -69,24 +72,28 @@ impl Plan<'_> {
             }
             _ => None,
         };
-        let read_back = expired.and_then(|it| it.replacements.iter().map(Name::index).min());
+        let read_back =
+            expired.and_then(|expired| expired.replacements.iter().map(Name::index).min());
         let Some(kept_from) = kept_from.or(read_back) else { return };
-        let due =
-            self.catalog.objects.iter().filter(|it| it.name.index() < kept_from && is_old(it));
-        let names = expired.map_or(&[][..], |it| &it.names);
+        let due = self
+            .catalog
+            .objects
+            .iter()
+            .filter(|object| object.name.index() < kept_from && is_old(object));
+        let names = expired.map_or(&[][..], |expired| &expired.names);
         assert!(
-            names.iter().rev().eq(due.map(|it| &it.name))
+            names.iter().rev().eq(due.map(|object| &object.name))
                 && read_back.is_none_or(|index| index == kept_from),
             "{expired:?} is not what is older than {cutoff} ms and before entry {kept_from}"
         );
         let mut periods = self.heartbeats.iter().filter(|(name, _)| !name.is_probe()).skip(1);
         let has_ended = |(name, stored_ms): &&(HeartbeatName, u64)| {
             let is_over =
-                name.is_probe() || periods.next().is_some_and(|it| it.0.index < kept_from);
+                name.is_probe() || periods.next().is_some_and(|(next, _)| next.index < kept_from);
             is_over && *stored_ms < cutoff
         };
-        let due: Vec<_> = self.heartbeats.iter().filter(has_ended).map(|it| it.0).collect();
-        let mut gone = expired.map_or_else(Vec::new, |it| it.heartbeats.clone());
+        let due: Vec<_> = self.heartbeats.iter().filter(has_ended).map(|(name, _)| *name).collect();
+        let mut gone = expired.map_or_else(Vec::new, |expired| expired.heartbeats.clone());
         gone.sort_unstable();
         assert_eq!(gone, due, "the heartbeats that expire are not those before entry {kept_from}");
     }
@@ -97,7 +104,7 @@ impl Plan<'_> {
         let objects = &self.catalog.objects;
         assert!(!abandoned.names.is_empty(), "a task deletes nothing");
         for name in &abandoned.names {
-            let object = &objects[objects.partition_point(|it| it.name < *name)];
+            let object = &objects[objects.partition_point(|object| object.name < *name)];
             assert!(
                 matches!(name.kind, Kind::Part { is_last: false, .. })
                     && object.stored_ms < cutoff
@@ -109,11 +116,11 @@ impl Plan<'_> {
 
     /// The longest sound segment replaces the others that have the same end.
     fn check_replaced(&self, replaced: &[&Replaced]) {
-        let is_sound = |name: &Name| !self.catalog.faults.iter().any(|it| it.is_about(name));
+        let is_sound = |name: &Name| !self.catalog.faults.iter().any(|fault| fault.is_about(name));
         for Replaced { merged, parts } in replaced {
-            let is_within = |it: &Name| {
-                let [from, own] = [it, merged].map(|name| name.after().map(|it| it.index));
-                it != merged && own.is_some() && from >= own && it.index() <= merged.index()
+            let is_within = |part: &Name| {
+                let [from, own] = [part, merged].map(|name| name.after().map(|after| after.index));
+                part != merged && own.is_some() && from >= own && part.index() <= merged.index()
             };
             assert!(is_sound(merged) && parts.iter().all(is_within), "{merged} lacks {parts:?}");
         }
@@ -121,8 +128,8 @@ impl Plan<'_> {
             let (long, short) = (pair[0].name, pair[1].name);
             let is_part = long.last == short.last && long != short && short.after().is_some();
             if is_part && is_sound(&long) && is_sound(&short) {
-                let merged = replaced.iter().find(|it| it.merged.last == short.last);
-                let is_deleted = merged.is_some_and(|it| it.parts.contains(&short));
+                let merged = replaced.iter().find(|task| task.merged.last == short.last);
+                let is_deleted = merged.is_some_and(|task| task.parts.contains(&short));
                 assert!(is_deleted, "{short} stays beside {long}");
             }
         }
@@ -139,7 +146,8 @@ impl Plan<'_> {
         assert_eq!(task.is_some(), due.is_some(), "{share:?} is read by {task:?}, due is {due:?}");
         let (Some((names, is_last)), Some((until, newest))) = (task, due) else { return };
         let segments = self.catalog.spans.iter().flat_map(|span| &span.segments);
-        let used = segments.chain(self.bases().flat_map(|base| &base.parts)).map(|it| it.name);
+        let used =
+            segments.chain(self.bases().flat_map(|base| &base.parts)).map(|object| object.name);
         let is_left = |name: &Name| {
             let is_current = *name >= newest.parts[0].name;
             is_current == (share == Share::Current)
@@ -162,10 +170,11 @@ impl Plan<'_> {
     fn check_merges(&self, span: &Span, runs: &mut &[&Run]) {
         let full = self.survey.settings.segment_bytes;
         let (segments, from) = (&span.segments, self.survey.merged_until.max(self.gone_until));
-        let mut periods: Vec<_> = self.heartbeats.iter().filter(|it| !it.0.is_probe()).collect();
-        periods.dedup_by_key(|it| it.0.term);
+        let mut periods: Vec<_> =
+            self.heartbeats.iter().filter(|(name, _)| !name.is_probe()).collect();
+        periods.dedup_by_key(|(name, _)| name.term);
         // Heartbeats of two copies of a cluster do not say where a term begins.
-        if !periods.is_sorted_by_key(|it| it.0.index) {
+        if !periods.is_sorted_by_key(|(name, _)| name.index) {
             return *runs = &[];
         }
         let has = |at: usize, index| {
@@ -177,7 +186,8 @@ impl Plan<'_> {
                 && segments[at - 1].name.last.time_ms <= segments[at].name.last.time_ms
                 && !span.bases.iter().any(|base| has(at, base.point.position.index))
         };
-        let may_join = |at: usize| may_merge(at) && !periods.iter().any(|it| has(at, it.0.index));
+        let may_join =
+            |at: usize| may_merge(at) && !periods.iter().any(|(name, _)| has(at, name.index));
         let is_full = |count: usize, bytes: u64| {
             count as u64 >= (full / BYTES_PER_PART).max(4) || bytes >= MERGED_SEGMENTS * full
         };
@@ -197,7 +207,7 @@ impl Plan<'_> {
                 let run = runs.split_off_first();
                 assert!(
                     run.is_some_and(|run| run.after == segments[at - 1].name.last.position
-                        && run.parts.iter().eq(parts.iter().map(|it| &it.name))),
+                        && run.parts.iter().eq(parts.iter().map(|part| &part.name))),
                     "the next merge is {run:?}, not that of {parts:?}"
                 );
             }
@@ -219,7 +229,8 @@ impl Plan<'_> {
 fn check_span(span: &Span) {
     let mut reached = span.first().position.index;
     for Object { name, .. } in &span.segments {
-        let joins = name.after().is_some_and(|it| it.index <= reached && reached < name.index());
+        let joins =
+            name.after().is_some_and(|after| after.index <= reached && reached < name.index());
         assert!(joins, "{name} does not continue a span at entry {reached}");
         reached = name.index();
     }

@@ -141,7 +141,7 @@ fn time_that_a_clock_repeats_is_ambiguous_and_one_that_it_skips_is_refused() {
         bucket.run(&mut [&mut leader], 10, true);
     }
     let Err(NotFound::Ambiguous(points)) = bucket.restore(at(7_500)) else { panic!() };
-    assert_eq!(points.iter().map(|it| it.revision).collect::<Vec<_>>(), [8, 13]);
+    assert_eq!(points.iter().map(|point| point.revision).collect::<Vec<_>>(), [8, 13]);
     assert_eq!(bucket.restore(at(2_500)), Ok((3, None)));
     assert!(matches!(bucket.restore(at(60_000)), Err(NotFound::Unknown(_, Some(_)))));
     assert_eq!(bucket.restore(at(132_500)), Ok((23, None)));
@@ -186,7 +186,7 @@ fn leader_keeps_its_times_wherever_its_successor_joins_and_whatever_is_merged() 
         for (seconds, is_busy) in [(1, true), (600, false)] {
             bucket.run(&mut [&mut third], seconds, is_busy);
             for write in 0..writes {
-                let found = bucket.restore(at(20_000 + write * 1_000)).map(|it| it.0);
+                let found = bucket.restore(at(20_000 + write * 1_000)).map(|restored| restored.0);
                 assert_eq!(found, Ok(11 + write.cast_signed()), "{:#?}", bucket.names());
             }
         }

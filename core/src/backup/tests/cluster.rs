@@ -62,7 +62,7 @@ impl Memory {
 
     /// The last entries of its bases.
     pub(super) fn bases(&self) -> Vec<u64> {
-        self.names().iter().filter(|it| it.after().is_none()).map(Name::index).collect()
+        self.names().iter().filter(|name| name.after().is_none()).map(Name::index).collect()
     }
 
     pub(super) fn damage(&self, name: &Name) {
@@ -85,7 +85,7 @@ impl Memory {
     }
 
     fn check_room(&self) -> Result<(), Fault> {
-        let is_full = self.quota.get().is_some_and(|it| self.objects.borrow().len() >= it);
+        let is_full = self.quota.get().is_some_and(|quota| self.objects.borrow().len() >= quota);
         if is_full { Err(Fault::Unavailable("it is full".into())) } else { Ok(()) }
     }
 }
@@ -122,7 +122,7 @@ impl Bucket for Memory {
         let heartbeats = heartbeats.iter().map(|(name, (ms, _))| Listed::Heartbeat(*name, *ms));
         let count = if let Folder::Heartbeats(_) = folder { 0 } else { usize::MAX };
         let objects = objects.values().take(count).map(|(object, _)| Listed::Object(*object));
-        heartbeats.chain(objects).filter(|it| folder.has(it)).for_each(visit);
+        heartbeats.chain(objects).filter(|listed| folder.has(listed)).for_each(visit);
         Ok(())
     }
 

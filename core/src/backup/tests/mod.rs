@@ -89,7 +89,7 @@ fn memory_is_bounded_while_bucket_and_disk_hang() {
     let (mut member, mut gaps) = (Member::new(), 0);
     for _ in 0..10_000 {
         member.apply(Some(1));
-        let is_gap = |it: &&Output| matches!(it, Output::Event(Event::Gap { .. }));
+        let is_gap = |output: &&Output| matches!(output, Output::Event(Event::Gap { .. }));
         gaps += member.wait(1).iter().filter(is_gap).count();
         assert!(member.machine.status(member.now).backlog_bytes <= 18 * SEGMENT_BYTES);
     }
@@ -106,5 +106,5 @@ fn idle_leader_asks_for_a_base_after_its_backlog_was_dropped() {
     member.end(Outcome::Saved(name, Ok(1)));
     member.end(Outcome::Uploaded(name, Err(Fault::Unavailable("away".into()))));
     member.machine.handle(member.now, Input::NoSpace);
-    assert!(member.wait(1_000).iter().any(|it| matches!(it, Output::TakeSnapshot)));
+    assert!(member.wait(1_000).iter().any(|output| matches!(output, Output::TakeSnapshot)));
 }

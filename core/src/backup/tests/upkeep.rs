@@ -20,7 +20,8 @@ fn with_three_bases(retention: u64) -> (Memory, Leader) {
 
 fn damage_base(bucket: &Memory, index: u64) {
     let names = bucket.names();
-    bucket.damage(names.iter().find(|it| it.after().is_none() && it.index() == index).unwrap());
+    bucket
+        .damage(names.iter().find(|name| name.after().is_none() && name.index() == index).unwrap());
 }
 
 #[test]
@@ -30,7 +31,7 @@ fn merged_segments_replace_their_parts_and_keep_each_revision_and_time() {
     bucket.run(&mut [&mut leader], 11, true);
     bucket.run(&mut [&mut leader], 60, false);
     let segments =
-        bucket.names().into_iter().filter_map(|it| Some((it.after()?.index, it.index())));
+        bucket.names().into_iter().filter_map(|name| Some((name.after()?.index, name.index())));
     assert_eq!(segments.collect::<Vec<_>>(), [(0, 1), (1, 2), (2, 6), (6, 10), (10, 11)]);
     for revision in 1..=11_i64 {
         let time_ms = START_MS + revision.unsigned_abs() * 1_000 - 1;
