@@ -5,6 +5,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use quorate_proto::etcdserverpb::Member;
+
 use super::{Profile, Reply};
 use crate::time::{Duration, Time};
 
@@ -27,6 +29,10 @@ struct Contact {
     replies: Vec<Reply>,
 }
 
+pub(super) fn peer_urls(members: &[Member]) -> impl Iterator<Item = String> {
+    members.iter().flat_map(|member| member.peer_ur_ls.clone())
+}
+
 impl Contacts {
     /// Replaces the URLs, of which the first are the most important. Returns those to ask now.
     pub(super) fn poll<'a>(
@@ -40,28 +46,34 @@ impl Contacts {
         let mut due = Vec::new();
         for url in urls {
             let contact = self.contacts.entry(url.clone()).or_default();
-            if !self.asked.contains_key(url)
-                && self.asked.len() < 2 * URLS_MAX
-                && contact.asked_at.is_none_or(|at| now.since(at) >= interval)
-            {
-                contact.asked_at = Some(now);
-                self.asked.insert(url.clone(), true);
-                due.push(url.clone());
+            if self.asked.contains_key(url) || self.asked.len() >= 2 * URLS_MAX {
+                continue;
             }
+            if contact.asked_at.is_some_and(|at| now.since(at) < interval) {
+                continue;
+            }
+            contact.asked_at = Some(now);
+            self.asked.insert(url.clone(), true);
+            due.push(url.clone());
         }
         due
     }
 
     /// Returns the time of the question, if the replies count.
     pub(super) fn handle_replies(&mut self, url: &str, mut replies: Vec<Reply>) -> Option<Time> {
-        let counts = self.asked.remove(url) == Some(true);
-        let contact = self.contacts.get_mut(url).filter(|it| counts && it.asked_at.is_some())?;
+        let counts = self.asked.remove(url)?;
+        if !counts {
+            return None;
+        }
+        let contact = self.contacts.get_mut(url)?;
+        // The URL may have been dropped and added again since the question.
+        let asked_at = contact.asked_at?;
         if replies.len() > REPLIES_MAX {
             replies.truncate(REPLIES_MAX);
             replies.push(Reply::Failed("the name has too many addresses".into()));
         }
         contact.replies = replies;
-        contact.asked_at
+        Some(asked_at)
     }
 
     /// Forgets all replies, also those that are on their way.
@@ -81,6 +93,11 @@ impl Contacts {
         all.iter().all(|reply| reply.profile().is_none()).then_some(why)
     }
 
+    /// Whether etcd or an older release has replied at one of these URLs.
+    pub(super) fn is_unsupported(&self, urls: &[String]) -> bool {
+        urls.iter().any(|url| self.replies(url).contains(&Reply::Unsupported))
+    }
+
     /// Whether each of these URLs has had an outcome.
     pub(super) fn has_tried(&self, urls: &[String]) -> bool {
         urls.iter().all(|url| !self.replies(url).is_empty())
@@ -92,13 +109,17 @@ impl Contacts {
     }
 
     pub(super) fn profiles(&self) -> impl Iterator<Item = &Profile> {
-        self.contacts.values().flat_map(|it| &it.replies).filter_map(Reply::profile)
+        self.contacts.values().flat_map(|contact| &contact.replies).filter_map(Reply::profile)
     }
 
     /// The profiles of machines that were reached at the URL which they name.
     pub(super) fn reachable(&self) -> impl Iterator<Item = &Profile> {
         self.contacts.iter().flat_map(|(url, contact)| {
-            contact.replies.iter().filter_map(Reply::profile).filter(move |it| it.url == *url)
+            contact
+                .replies
+                .iter()
+                .filter_map(Reply::profile)
+                .filter(move |machine| machine.url == *url)
         })
     }
 }

@@ -41,13 +41,14 @@ pub(super) fn cluster_of(ids: impl Iterator<Item = u64>) -> u64 {
 
 /// Whether exactly these voters have founded that cluster with `--join`.
 pub(super) fn have_founded(members: &[pb::Member], cluster: u64) -> bool {
-    cluster_of(members.iter().filter(|it| !it.is_learner).map(|it| it.id)) == cluster
+    cluster_of(members.iter().filter(|member| !member.is_learner).map(|member| member.id))
+        == cluster
 }
 
 /// Whether the voters have founded their cluster with `--join`, with those that were removed.
 pub(super) fn are_founders(facts: &Facts) -> bool {
     let removed = facts.removed.iter().map(|id| id.get());
-    let all: BTreeSet<u64> = facts.voters().map(|it| it.id).chain(removed).collect();
+    let all: BTreeSet<u64> = facts.voters().map(|voter| voter.id).chain(removed).collect();
     let cluster = facts.cluster.get();
     have_founded(&facts.members, cluster) || cluster_of(all.into_iter()) == cluster
 }
@@ -55,5 +56,7 @@ pub(super) fn are_founders(facts: &Facts) -> bool {
 /// A key that sorts `quorate-9` before `quorate-10`.
 pub(super) fn natural_order(name: &str) -> Vec<(usize, &[u8])> {
     let parts = name.as_bytes().chunk_by(|a, b| a.is_ascii_digit() == b.is_ascii_digit());
-    parts.map(|it| (if it[0].is_ascii_digit() { it.len() } else { usize::MAX }, it)).collect()
+    parts
+        .map(|part| (if part[0].is_ascii_digit() { part.len() } else { usize::MAX }, part))
+        .collect()
 }

@@ -2,7 +2,7 @@
 //! silence from its own first question.
 
 use super::Profile;
-use super::profile::DISK_LOW;
+use super::profile::Defect;
 use crate::time::{Duration, Time};
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,10 +38,12 @@ impl Health {
         committed: u64,
     ) {
         let has_caught_up = answer.applied >= self.due.unwrap_or(committed);
-        let is_sound = answer.leader == leader && answer.defect.is_empty();
+        let has_advanced = answer.applied > self.applied_max;
+        let follows = answer.leader == leader;
+        let is_sound = follows && answer.defect().is_none();
+        let takes_entries = follows && matches!(answer.defect(), None | Some(Defect::DiskLow));
         let is_in_sync = is_sound && has_caught_up;
-        let works = is_in_sync || is_sound && answer.applied > self.applied_max;
-        let takes_entries = is_sound || answer.leader == leader && answer.defect == DISK_LOW;
+        let works = is_sound && (has_caught_up || has_advanced);
         *self = Self {
             keeps_up: takes_entries && has_caught_up,
             silent_since: None,
@@ -58,13 +60,15 @@ impl Health {
     pub(super) fn on_silence(&mut self, now: Time) {
         self.silent_since.get_or_insert(now);
         self.failing_since = self.failing_since.or(self.silent_since);
-        (self.in_sync_since, self.due) = (None, None);
+        self.in_sync_since = None;
+        self.due = None;
         self.keeps_up = false;
     }
 
     /// Notes a reply of etcd or of an older release. Its silence counts from the last such reply.
     pub(super) const fn on_unsupported(&mut self, now: Time) {
-        (self.is_unsupported, self.silent_since) = (true, Some(now));
+        self.is_unsupported = true;
+        self.silent_since = Some(now);
         self.failing_since = Some(now);
     }
 

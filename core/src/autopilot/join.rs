@@ -13,14 +13,16 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use quorate_proto::etcdserverpb as pb;
 
-use super::contacts::Contacts;
+use super::contacts::{Contacts, peer_urls};
 use super::leaderless::Findings;
+use super::profile::Phase;
 use super::restoration::Restoration;
+use super::wait::{Evidence, Founding, Joining, Silence, Wait};
 use super::{Input, LOG_INTERVAL, Output, Profile, Reply, Settings, founders, status};
 use crate::address_book::{GREETINGS_MAX, bounded};
 use crate::config::Peer;
@@ -47,7 +49,7 @@ pub struct FormerCluster {
 impl FormerCluster {
     /// Takes it from the last facts of a removed member.
     pub(super) fn of(facts: &crate::member::Facts) -> Self {
-        let urls = facts.members.iter().flat_map(|it| it.peer_ur_ls.clone()).collect();
+        let urls = peer_urls(&facts.members).collect();
         Self { cluster: facts.cluster.get(), urls }
     }
 }
@@ -63,10 +65,10 @@ pub struct Join {
     own: Profile,
     /// The last cluster whose IDs have this process's random number in them. No earlier directory
     /// can have served in it.
-    fresh_cluster: Option<u64>,
+    fresh_cluster: Option<ClusterId>,
     contacts: Contacts,
     /// The URLs of members that have connected, each with its cluster and ID.
-    callers: BTreeMap<String, (u64, u64)>,
+    callers: BTreeMap<String, (ClusterId, MemberId)>,
     /// The URLs of the members of the cluster to join.
     member_urls: Vec<String>,
     listens_since: Time,
@@ -74,7 +76,8 @@ pub struct Join {
     /// `None` after the decision.
     next_at: Option<Time>,
     /// The reason for waiting, and when it was logged.
-    wait: (String, Time),
+    wait: Option<Wait>,
+    logged_at: Time,
     outputs: VecDeque<Output>,
 }
 
@@ -87,10 +90,17 @@ impl Join {
         seed: u64,
         now: Time,
     ) -> Self {
-        let (name, url, member) = (settings.name.clone(), settings.url.clone(), mix(seed).max(1));
+        let member = mix(seed).max(1);
         Self {
-            own: Profile { name, url, member, nonce: member, has_join: true, ..Profile::default() },
-            member_urls: former.iter().flat_map(|it| it.urls.clone()).collect(),
+            own: Profile {
+                name: settings.name.clone(),
+                url: settings.url.clone(),
+                member,
+                nonce: member,
+                has_join: true,
+                ..Profile::default()
+            },
+            member_urls: former.iter().flat_map(|former| former.urls.clone()).collect(),
             settings,
             log,
             may_replace_log: false,
@@ -101,7 +111,8 @@ impl Join {
             listens_since: now,
             restoration: Restoration::new(now),
             next_at: Some(now),
-            wait: (String::new(), now),
+            wait: None,
+            logged_at: now,
             outputs: VecDeque::new(),
         }
     }
@@ -115,7 +126,8 @@ impl Join {
     /// Answers the question of another machine.
     pub fn answer(&mut self, asker: &Profile) -> Profile {
         if asker.is_open {
-            self.note_caller(asker.cluster, asker.member, core::slice::from_ref(&asker.url));
+            let urls = core::slice::from_ref(&asker.url);
+            self.note_caller(ClusterId(asker.cluster), MemberId(asker.member), urls);
         }
         self.own.clone()
     }
@@ -123,7 +135,8 @@ impl Join {
     /// Says which listed machines this one reaches, and what it waits for.
     pub(crate) fn status(&self) -> pb::QuorateClusterStatus {
         let (own, contacts) = (&self.own, &self.contacts);
-        let mut status = status::before_start(&own.name, &self.wait.0);
+        let wait = self.wait.as_ref().unwrap_or(&Wait::FirstAnswers);
+        let mut status = status::before_start(&own.name, &wait.to_string());
         let listed = self.settings.addresses.iter();
         status.members.extend(listed.flat_map(|url| status::listed_at(contacts, url)));
         if let Ok(Some(source)) = self.find_cluster() {
@@ -133,11 +146,16 @@ impl Join {
         status
     }
 
+    /// The machines that have answered at the addresses of `--join`.
+    fn listed(&self) -> impl Iterator<Item = &Profile> {
+        self.contacts.at(&self.settings.addresses)
+    }
+
     fn restores(&self) -> bool {
         !self.settings.restore.is_empty()
     }
 
-    fn note_caller(&mut self, cluster: u64, member: u64, urls: &[String]) {
+    fn note_caller(&mut self, cluster: ClusterId, member: MemberId, urls: &[String]) {
         for url in bounded(urls) {
             if self.callers.len() < GREETINGS_MAX {
                 self.callers.insert(url.clone(), (cluster, member));
@@ -159,16 +177,11 @@ impl Join {
                 self.next_at = None;
                 return self.outputs.push_back(Output::Decided(decision));
             }
-            Err(why) if why != self.wait.0 || now.since(self.wait.1) >= LOG_INTERVAL => {
-                let log = if self.restoration.has_failed() { Output::Warn } else { Output::Log };
-                self.outputs.push_back(log(format!("this machine waits: {why}")));
-                self.wait = (why, now);
-            }
-            Err(_) => {}
+            Err(wait) => self.log_wait(now, wait),
         }
-        let pause = if now.since(self.wait.1) < EAGER_MAX { PAUSE } else { LONG_PAUSE };
-        let listed = self.contacts.at(&self.settings.addresses).filter(|it| !it.is_open);
-        let advertised: Vec<String> = listed.map(|machine| machine.url.clone()).collect();
+        let pause = if now.since(self.logged_at) < EAGER_MAX { PAUSE } else { LONG_PAUSE };
+        let empty = self.listed().filter(|machine| !machine.is_open);
+        let advertised: Vec<String> = empty.map(|machine| machine.url.clone()).collect();
         let urls = self.settings.addresses.iter().chain(self.callers.keys()).chain(&advertised);
         for url in self.contacts.poll(now, pause, urls.chain(&self.member_urls)) {
             self.outputs.push_back(Output::Ask { url, profile: Box::new(self.own.clone()) });
@@ -176,10 +189,19 @@ impl Join {
         self.next_at = Some(now + PAUSE);
     }
 
-    /// The error says what the machine waits for.
-    fn decide(&mut self, now: Time) -> Result<Decision, String> {
+    fn log_wait(&mut self, now: Time, wait: Wait) {
+        if self.wait.as_ref() == Some(&wait) && now.since(self.logged_at) < LOG_INTERVAL {
+            return;
+        }
+        let log = if self.restoration.has_failed() { Output::Warn } else { Output::Log };
+        self.outputs.push_back(log(format!("this machine waits: {wait}")));
+        self.wait = Some(wait);
+        self.logged_at = now;
+    }
+
+    fn decide(&mut self, now: Time) -> Result<Decision, Wait> {
         if !self.contacts.has_tried(&self.settings.addresses) {
-            return Err("it has no data, and asks the addresses of --join".into());
+            return Err(Wait::FirstAnswers);
         }
         if let Some(newest) = self.find_cluster()?.cloned() {
             self.restoration.on_cluster_found(now);
@@ -193,170 +215,166 @@ impl Join {
             self.outputs.push_back(Output::Restore(decision));
         }
         self.own.restoration = self.restoration.describe(&self.settings.restore);
-        Err(format!("it {}", self.own.restoration))
+        Err(Founding::Restoring { progress: self.own.restoration.clone() }.into())
     }
 
     /// The member that knows most of the cluster to join. Listed addresses count before others.
-    fn find_cluster(&self) -> Result<Option<&Profile>, String> {
-        let listed = self.contacts.at(&self.settings.addresses);
-        let mut running: Vec<&Profile> = listed.filter(|it| it.has_begun()).collect();
+    fn find_cluster(&self) -> Result<Option<&Profile>, Wait> {
+        let mut running: Vec<_> = self.listed().filter(|machine| machine.has_begun()).collect();
         if running.is_empty() {
-            running.extend(self.contacts.profiles().filter(|it| it.has_begun()));
+            running.extend(self.contacts.profiles().filter(|machine| machine.has_begun()));
         }
-        let Some(one) = running.iter().max_by_key(|it| it.history) else { return Ok(None) };
-        if let Some(other) = running.iter().find(|it| !it.is_in(one.cluster, one.history)) {
-            return Err(format!(
-                "{} and {} belong to different clusters. List the machines of only one in --join",
-                one.name, other.name
-            ));
+        let Some(one) = running.iter().max_by_key(|member| member.history) else { return Ok(None) };
+        let is_peer = |machine: &&Profile| machine.is_in(one.cluster, one.history);
+        if let Some(other) = running.iter().find(|member| !is_peer(member)) {
+            return Err(Wait::TwoClusters { one: one.name.clone(), other: other.name.clone() });
         }
-        let members = self.contacts.profiles().filter(|it| it.is_in(one.cluster, one.history));
-        Ok(members.max_by_key(|it| (it.is_leader(), it.applied)))
+        let members = self.contacts.profiles().filter(is_peer);
+        Ok(members.max_by_key(|member| (member.is_leader(), member.applied)))
     }
 
-    fn join(&mut self, newest: &Profile) -> Result<Decision, String> {
+    fn join(&mut self, newest: &Profile) -> Result<Decision, Wait> {
         let cluster = ClusterId(newest.cluster);
-        let decide = |member: u64, has_served: bool| {
-            let (member, peers) = (MemberId(member), newest.members.iter().map(peer).collect());
+        let decide = |member: MemberId, has_served: bool| {
+            let peers = newest.members.iter().map(peer).collect();
             Ok(Decision { cluster, member, peers, is_founder: false, has_served })
         };
+        if let Some(log) = self.log.filter(|log| log.cluster == cluster) {
+            return decide(log.member, !log.is_first);
+        }
+        self.check_log_may_go()?;
+        self.ask_to_join(newest);
+        if let Some(listed) = newest.member_at(&self.own.url) {
+            let member = MemberId(listed.id);
+            // The leader has added the ID that this process has chosen.
+            if listed.id == self.own.member {
+                return decide(member, false);
+            }
+            if newest.has_current_members() && newest.is_continued_by(listed, &self.own) {
+                let is_late_founder =
+                    self.fresh_cluster == Some(cluster) && self.own.has_agreed_to_be(member);
+                return decide(member, !is_late_founder);
+            }
+        }
+        Err(Wait::Joining(cluster, self.why_not_added(newest)))
+    }
+
+    /// Refuses if the disk has a log that must not be replaced.
+    const fn check_log_may_go(&self) -> Result<(), Wait> {
         match self.log {
-            Some(log) if log.cluster == cluster => return decide(log.member.get(), !log.is_first),
-            Some(log) if !self.may_replace_log => return Err(other_log(log)),
-            _ => self.own.cluster = newest.cluster,
+            Some(log) if !self.may_replace_log => Err(Wait::LogOfOtherCluster(log.cluster)),
+            _ => Ok(()),
         }
+    }
+
+    fn ask_to_join(&mut self, newest: &Profile) {
+        self.own.cluster = newest.cluster;
         if !newest.members.is_empty() {
-            self.member_urls = newest.members.iter().flat_map(|it| it.peer_ur_ls.clone()).collect();
+            self.member_urls = peer_urls(&newest.members).collect();
         }
+        // A cluster never takes a removed ID again.
         if newest.removed == self.own.member {
             self.own.member = mix(self.own.member).max(1);
         }
-        // A follower's list may be outdated. But one of two voters leads only with the other.
-        let is_current = newest.is_leader() || newest.count_voters() == 2 && newest.leader == 0;
-        match (newest.member_at(&self.own.url), &newest.status) {
-            (Some(member), _) if member.id == self.own.member => decide(member.id, false),
-            (Some(member), _) if is_current && newest.is_continued_by(member, &self.own) => decide(
-                member.id,
-                self.fresh_cluster != Some(newest.cluster) || member.id != self.own.founder,
-            ),
-            (None, _) if newest.leader != 0 && newest.roster.is_retired(&self.own.name) => {
-                Err(format!(
-                    "it is retired from cluster {cluster}, and can be stopped. `quorate ctl \
-                     cluster retire --undo {}` lets it join again",
-                    self.own.name
-                ))
-            }
-            (_, Some(status)) => {
-                Err(format!("cluster {cluster} has not added it yet. Its leader: {}", status.next))
-            }
-            _ => {
-                let findings =
-                    Findings { own: &self.own, source: newest, contacts: &self.contacts };
-                Err(format!("cluster {cluster} {}", findings.advice()))
-            }
-        }
     }
 
-    fn found(&mut self, now: Time) -> Result<Decision, String> {
+    fn why_not_added(&self, newest: &Profile) -> Joining {
+        let own = &self.own;
+        let has_left = newest.has_leader() && newest.member_at(&own.url).is_none();
+        if has_left && newest.roster.is_retired(&own.name) {
+            return Joining::Retired { name: own.name.clone() };
+        }
+        if let Some(status) = &newest.status {
+            return Joining::LeaderIsBusy { next: status.next.clone() };
+        }
+        Joining::NoLeader(Findings { own, source: newest, contacts: &self.contacts }.advice())
+    }
+
+    fn found(&mut self, now: Time) -> Result<Decision, Wait> {
         self.check_all_answer()?;
         let peers = self.choose_founders()?;
-        let cluster = founders::cluster_of(peers.iter().map(|it| it.id.get()));
+        let cluster = ClusterId(founders::cluster_of(peers.iter().map(|peer| peer.id.get())));
         self.check_no_cluster(cluster, &peers)?;
-        if self.contacts.at(&self.settings.addresses).all(|it| !it.is_open && it.nonce != 0) {
+        if self.listed().all(|machine| !machine.is_open && machine.nonce != 0) {
             self.fresh_cluster = Some(cluster);
         }
-        let own = peers.iter().find(|it| it.peer_urls.contains(&self.own.url)).map(|it| it.id);
-        let is_other = |log: &BlankLog| (log.cluster.get(), Some(log.member)) != (cluster, own);
-        if let Some(log) = self.log.filter(is_other).filter(|_| !self.may_replace_log) {
-            return Err(other_log(log));
+        let own = peers.iter().find(|peer| peer.peer_urls.contains(&self.own.url));
+        let own = own.map(|peer| peer.id);
+        let own_log = self.log.filter(|log| log.cluster == cluster && Some(log.member) == own);
+        if own_log.is_none() {
+            self.check_log_may_go()?;
         }
         if now.since(self.listens_since) < LISTENING_MIN.max(self.settings.election_timeout) {
-            return Err("no listed machine has data, and it listens for other members".into());
+            return Err(Founding::Listening.into());
         }
-        (self.own.founds, self.own.founder) = (cluster, own.map_or(0, MemberId::get));
-        let listed = self.contacts.at(&self.settings.addresses);
-        let mut others = listed.filter(|it| it.member != self.own.member);
-        if let Some(other) = others.find(|it| it.founds != cluster) {
-            let advice = match other.founds {
-                0 => "is not ready to found a cluster. If that lasts, read its log",
-                _ => {
-                    "would found another cluster. If that lasts, give all machines the same \
-                     --join, --initial-voters, --initial-cluster-token and flags of --restore-from"
-                }
-            };
-            return Err(format!("{} {advice}", other.name));
+        self.own.founds = cluster.get();
+        self.own.founder = own.map_or(0, MemberId::get);
+        self.check_all_agree(cluster)?;
+        let member = own.ok_or_else(|| self.wait_for_founders())?;
+        if let Some(moved) = self.contacts.profiles().find(|other| other.runs_as(cluster, member)) {
+            return Err(Founding::FounderHasMoved { name: moved.name.clone() }.into());
         }
-        let member = own.ok_or_else(|| self.describe_founders())?;
-        let is_it =
-            |it: &&Profile| it.is_open && (it.cluster, it.member) == (cluster, member.get());
-        if let Some(moved) = self.contacts.profiles().find(is_it) {
-            return Err(format!("{} has had this address, and founds the cluster", moved.name));
-        }
-        let is_first = self.fresh_cluster == Some(cluster)
-            || self.log.is_some_and(|log| log.is_first && !is_other(&log));
+        let is_first =
+            self.fresh_cluster == Some(cluster) || own_log.is_some_and(|log| log.is_first);
         // The others may have begun since they answered.
         let has_served = peers.len() > 1 && !is_first;
-        Ok(Decision { cluster: ClusterId(cluster), member, peers, is_founder: true, has_served })
+        Ok(Decision { cluster, member, peers, is_founder: true, has_served })
     }
 
-    fn describe_founders(&self) -> String {
+    fn check_all_agree(&self, cluster: ClusterId) -> Result<(), Founding> {
+        for other in self.listed().filter(|machine| machine.member != self.own.member) {
+            match other.agreed_cluster() {
+                Some(agreed) if agreed == cluster => {}
+                Some(_) => return Err(Founding::Disagrees { name: other.name.clone() }),
+                None => return Err(Founding::NotReady { name: other.name.clone() }),
+            }
+        }
+        Ok(())
+    }
+
+    fn wait_for_founders(&self) -> Founding {
         match self.contacts.profiles().find(|machine| !machine.restoration.is_empty()) {
-            Some(first) => format!("{} {}", first.name, first.restoration),
-            None => "other machines found the cluster".into(),
+            Some(Profile { name, restoration, .. }) => {
+                Founding::OtherRestores { name: name.clone(), progress: restoration.clone() }
+            }
+            None => Founding::OtherFounders,
         }
     }
 
     /// A silent machine may be the last one with data.
-    fn check_all_answer(&self) -> Result<(), String> {
-        let failure = |url: &String| {
-            let replies = self.contacts.replies(url);
-            // The other addresses of a machine's own name, such as that for IPv6, are its own.
-            if replies.iter().filter_map(Reply::profile).any(|it| it.url == *url) {
-                return None;
-            }
-            replies.iter().find_map(|reply| match reply {
-                Reply::Profile(_) => None,
-                Reply::Unsupported => Some(format!("{url} runs etcd or an older release")),
-                Reply::Failed(why) => Some(format!("{url}: {why}")),
-            })
-        };
-        let failures: Vec<String> = self.settings.addresses.iter().filter_map(failure).collect();
+    fn check_all_answer(&self) -> Result<(), Founding> {
+        let listed = self.settings.addresses.iter();
+        let failures: Vec<Silence> = listed.filter_map(|url| self.silence_at(url)).collect();
         if failures.is_empty() {
             return Ok(());
         }
-        Err(format!(
-            "it finds no cluster, and founds one only if all addresses of --join answer. {}",
-            failures.join(". ")
-        ))
+        Err(Founding::Silent(failures))
+    }
+
+    fn silence_at(&self, url: &str) -> Option<Silence> {
+        let replies = self.contacts.replies(url);
+        // The other addresses of a machine's own name, such as that for IPv6, are its own.
+        if replies.iter().filter_map(Reply::profile).any(|machine| machine.url == url) {
+            return None;
+        }
+        replies.iter().find_map(|reply| match reply {
+            Reply::Profile(_) => None,
+            Reply::Unsupported => Some(Silence::Unsupported { url: url.into() }),
+            Reply::Failed(why) => Some(Silence::Failed { url: url.into(), why: why.clone() }),
+        })
     }
 
     /// The first of the listed machines, unless one of them has chosen already.
-    fn choose_founders(&self) -> Result<Vec<Peer>, String> {
-        let Settings { addresses, initial_voters, token, restore, .. } = &self.settings;
-        let listed = || self.contacts.at(addresses);
-        if let Some(first) = listed().find(|it| it.is_open && self.restores()) {
-            return Err(format!(
-                "{} has begun to found an empty cluster. Empty its data directory, and start it \
-                 with --restore-from, too",
-                first.name
-            ));
+    fn choose_founders(&self) -> Result<Vec<Peer>, Founding> {
+        if let Some(first) = self.listed().find(|machine| machine.is_open) {
+            return self.follow_choice(first);
         }
-        if let Some(first) = listed().find(|it| founders::have_founded(&it.members, it.cluster)) {
-            let founder = |it: &pb::Member| founders::founder(it.id, it.peer_ur_ls.clone());
-            return Ok(first.members.iter().map(founder).collect());
-        }
-        if let Some(first) = listed().find(|it| it.is_open) {
-            return Err(format!("{} is founding the cluster", first.name));
-        }
-        let mut urls: Vec<&String> = listed().map(|it| &it.url).collect();
+        let Settings { initial_voters, token, restore, .. } = &self.settings;
+        let mut urls: Vec<&String> = self.listed().map(|machine| &machine.url).collect();
         urls.sort_by_key(|url| founders::natural_order(url));
         urls.dedup();
         if urls.len() < *initial_voters {
-            return Err(format!(
-                "a new cluster needs {initial_voters} machines, and --join leads to {}. Start the \
-                 others, give each its own --initial-advertise-peer-urls, or set --initial-voters",
-                urls.len()
-            ));
+            return Err(Founding::TooFewMachines { wanted: *initial_voters, found: urls.len() });
         }
         let reached = urls.into_iter().take(*initial_voters).map(|url| self.reach(url));
         let mut reached = reached.collect::<Result<Vec<_>, _>>()?;
@@ -368,61 +386,66 @@ impl Join {
         Ok(founders::of(&format!("{token}{restore}"), &reached))
     }
 
+    /// The founders with which `first` has opened, once a machine lists them all.
+    fn follow_choice(&self, first: &Profile) -> Result<Vec<Peer>, Founding> {
+        let name = first.name.clone();
+        if self.restores() {
+            return Err(Founding::BegunWithoutBackup { name });
+        }
+        let lists_all = |other: &&Profile| founders::have_founded(&other.members, other.cluster);
+        let source = self.listed().find(lists_all).ok_or(Founding::Begun { name })?;
+        let founder = |member: &pb::Member| founders::founder(member.id, member.peer_ur_ls.clone());
+        Ok(source.members.iter().map(founder).collect())
+    }
+
     /// The listed machine that advertises this URL, if the URL leads to it. Members use only that.
-    fn reach(&self, url: &String) -> Result<&Profile, String> {
-        if *url == self.own.url {
+    fn reach(&self, url: &str) -> Result<&Profile, Founding> {
+        if url == self.own.url {
             return Ok(&self.own);
         }
-        let listed = || self.contacts.at(&self.settings.addresses);
-        let is_it = |found: &&Profile| {
-            found.url == *url && listed().any(|machine| machine.member == found.member)
-        };
         let replies = self.contacts.replies(url);
         if replies.is_empty() {
-            return Err(format!("it asks {url}"));
+            return Err(Founding::Asking { url: url.into() });
         }
-        replies.iter().filter_map(Reply::profile).find(is_it).ok_or_else(|| {
-            format!(
-                "a machine of --join advertises {url}, and is not reached there: {}. If that \
-                 lasts, set its --initial-advertise-peer-urls to an address that the others reach",
-                self.contacts.failure_at(url).unwrap_or("another process answers")
-            )
+        let is_meant = |found: &&Profile| {
+            found.url == url && self.listed().any(|machine| machine.member == found.member)
+        };
+        replies.iter().filter_map(Reply::profile).find(is_meant).ok_or_else(|| {
+            let failure = self.contacts.failure_at(url).map(String::from);
+            Founding::NotReached { url: url.into(), failure }
         })
     }
 
-    /// Refuses if this machine has met a cluster, apart from these founders of `cluster`.
-    fn check_no_cluster(&self, cluster: u64, founders: &[Peer]) -> Result<(), String> {
-        let is_founder = |id: u64| founders.iter().any(|it| it.id.get() == id);
-        let caller = self.callers.values().find(|(of, id)| *of != cluster || !is_founder(*id));
-        let (known, remedy) = match (&self.former, caller) {
-            (Some(former), _) => (former.cluster, "start it with another --data-dir"),
-            (None, _) if self.restores() && self.are_known_members_empty() => return Ok(()),
-            (None, Some((of, _))) => (*of, "stop that cluster, and restart this machine"),
-            (None, None) if self.own.cluster != 0 => (self.own.cluster, "restart this machine"),
-            (None, None) => return Ok(()),
-        };
-        let goal = if self.restores() { "restore the backup" } else { "found an empty cluster" };
-        Err(format!(
-            "cluster {} exists, but none of its members with data answers. Start one, and list it \
-             in --join. To {goal} instead, {remedy}",
-            ClusterId(known)
-        ))
+    /// Refuses if this machine has met a cluster, apart from these founders of the `new` one.
+    fn check_no_cluster(&self, new: ClusterId, founders: &[Peer]) -> Result<(), Founding> {
+        let restores = self.restores();
+        let exists =
+            |cluster, evidence| Err(Founding::ClusterExists { cluster, evidence, restores });
+        if let Some(former) = &self.former {
+            return exists(ClusterId(former.cluster), Evidence::FormerMembership);
+        }
+        if restores && self.are_known_members_empty() {
+            return Ok(());
+        }
+        for &(cluster, member) in self.callers.values() {
+            let is_founder = cluster == new && founders.iter().any(|founder| founder.id == member);
+            if !is_founder {
+                return exists(cluster, Evidence::Caller);
+            }
+        }
+        if let Phase::Empty { joins: Some(cluster), .. } = self.own.phase() {
+            return exists(cluster, Evidence::EarlierAnswer);
+        }
+        Ok(())
     }
 
     /// Whether an empty machine answers wherever this one has heard of a member. Disks that are
     /// lost one after the other leave such memories.
     fn are_known_members_empty(&self) -> bool {
-        let is_empty = |url| self.contacts.at(core::slice::from_ref(url)).any(|it| !it.is_open);
+        let is_empty =
+            |url| self.contacts.at(core::slice::from_ref(url)).any(|machine| !machine.is_open);
         self.callers.keys().chain(&self.member_urls).all(is_empty)
     }
-}
-
-fn other_log(log: BlankLog) -> String {
-    format!(
-        "its data directory has no entries, but was made for cluster {}, to which --join does not \
-         lead. Correct --join, or start it with another --data-dir",
-        log.cluster
-    )
 }
 
 fn peer(member: &pb::Member) -> Peer {
@@ -437,7 +460,9 @@ impl Machine for Join {
     fn handle(&mut self, now: Time, input: Input) {
         match input {
             Input::Answered { url, replies } => _ = self.contacts.handle_replies(&url, replies),
-            Input::Greeted(it) => self.note_caller(it.cluster.get(), it.from.get(), &it.peer_urls),
+            Input::Greeted(greeting) => {
+                self.note_caller(greeting.cluster, greeting.from, &greeting.peer_urls);
+            }
             Input::Restored(outcome) => {
                 self.restoration.handle_outcome(now, outcome);
                 if self.restoration.is_staged(now) {

@@ -7,14 +7,29 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use core::fmt;
 
 use quorate_proto::etcdserverpb::{Member, QuorateClusterStatus};
 
+use super::Profile;
 use super::contacts::Contacts;
 use super::founders::natural_order;
 use super::status::{cause_of_silence, label};
-use super::{Profile, Reply};
 use crate::ids::MemberId;
+
+/// The reason why a machine sees no leader. It is displayed with its remedy, as the rest of a
+/// sentence that begins with the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Advice {
+    LeaderUnheard { url: Option<String> },
+    AwaitData,
+    MostAnswer,
+    AwaitFounders,
+    StartVoters { labels: Vec<String> },
+    StartHolder { label: String },
+    Recover { name: String },
+    Restore,
+}
 
 /// The findings of one machine.
 pub(super) struct Findings<'a> {
@@ -41,11 +56,11 @@ impl Findings<'_> {
 
     /// A member that leads, or follows another than this one.
     fn led(&self) -> Option<&Profile> {
-        self.answers().find(|answer| ![0, self.own.member].contains(&answer.leader))
+        self.answers().find(|answer| answer.has_leader() && answer.leader != self.own.member)
     }
 
     fn is_unsupported(&self, member: &Member) -> bool {
-        member.peer_ur_ls.iter().any(|url| self.contacts.replies(url).contains(&Reply::Unsupported))
+        self.contacts.is_unsupported(&member.peer_ur_ls)
     }
 
     /// Whether another process has taken the member's place, without its data.
@@ -83,7 +98,9 @@ impl Findings<'_> {
     fn newest(&self) -> Option<&Profile> {
         let votes = |answer: &Profile| self.voters().any(|voter| voter.id == answer.member);
         let usable = self.answers().filter(|answer| answer.has_usable_data());
-        usable.max_by_key(|it| (it.applied, votes(it), Reverse(natural_order(&it.name)), it.member))
+        usable.max_by_key(|answer| {
+            (answer.applied, votes(answer), Reverse(natural_order(&answer.name)), answer.member)
+        })
     }
 
     pub(super) fn condition(&self, member: &Member) -> String {
@@ -95,53 +112,37 @@ impl Findings<'_> {
         }
     }
 
-    /// The cause and the remedy, as the rest of a sentence that begins with the cluster.
-    pub(super) fn advice(&self) -> String {
+    pub(super) fn advice(&self) -> Advice {
         if let Some(led) = self.led() {
-            return led.leader_advice();
+            return Advice::LeaderUnheard { url: led.leader_url().cloned() };
         }
         if self.is_majority_lost() {
             return self.advice_after_loss();
         }
         if self.voters().next().is_none() {
-            return "waits for a leader, which must send the cluster's data".into();
+            return Advice::AwaitData;
         }
-        let is_absent = |it: &&Member| self.answer_of(it).is_none() && !self.is_unsupported(it);
-        let absent: Vec<&Member> = self.voters().filter(is_absent).collect();
+        let unanswered = self.voters().filter(|voter| self.answer_of(voter).is_none());
+        let absent: Vec<&Member> = unanswered.filter(|voter| !self.is_unsupported(voter)).collect();
         if !self.blocks_elections(absent.len()) {
-            return "waits for a leader, although most voters answer. If that lasts, check their \
-                    disks, that each reaches the others, and that proxies pass the header Upgrade"
-                .into();
+            return Advice::MostAnswer;
         }
-        let silent: Vec<String> =
+        let labels: Vec<String> =
             absent.into_iter().filter(|voter| !self.is_lost(voter)).map(label).collect();
-        if silent.is_empty() {
-            return "waits for its other founders".into();
+        if labels.is_empty() {
+            return Advice::AwaitFounders;
         }
-        format!(
-            "waits for a leader, which needs most voters. Start {}, or repair the connection. If a \
-             disk is gone for good, start an empty machine at its address",
-            silent.join(" and ")
-        )
+        Advice::StartVoters { labels }
     }
 
-    fn advice_after_loss(&self) -> String {
+    fn advice_after_loss(&self) -> Advice {
         if let Some(silent) = self.silent_holder() {
-            return format!(
-                "has lost the data of most voters. Start {}, which may have the newest data. If it \
-                 is gone for good, too, run `quorate ctl cluster recover --force`",
-                label(silent)
-            );
+            return Advice::StartHolder { label: label(silent) };
         }
-        let remedy = match self.newest() {
-            Some(newest) => format!(
-                "run `quorate ctl cluster recover` with the endpoint of {}, which may lack the \
-                 last writes",
-                newest.name
-            ),
-            None => "empty all machines, and start them with --restore-from".into(),
-        };
-        format!("has lost the data of most voters. If their disks cannot come back, {remedy}")
+        match self.newest() {
+            Some(newest) => Advice::Recover { name: newest.name.clone() },
+            None => Advice::Restore,
+        }
     }
 
     /// Adds what `cluster recover` needs to know.
@@ -152,19 +153,68 @@ impl Findings<'_> {
 
     /// Checks that this member may become the only voter.
     pub(super) fn check_recovery(&self, is_forced: bool) -> Result<(), String> {
-        if self.own.leader != 0 {
+        if self.own.has_leader() {
             return Err("the cluster has a leader".into());
         }
         if !self.own.has_usable_data() {
             return Err("this member has no usable data".into());
         }
-        let has_hope = !self.is_majority_lost() || self.silent_holder().is_some();
-        if self.led().is_some() || has_hope && !is_forced {
-            return Err(format!("the cluster {}", self.advice()));
+        let refuse = || Err(format!("the cluster {}", self.advice()));
+        if self.led().is_some() {
+            return refuse();
         }
-        match self.newest().filter(|newest| newest.member != self.own.member && !is_forced) {
+        if is_forced {
+            return Ok(());
+        }
+        // Machines that return may still bring all data.
+        if !self.is_majority_lost() || self.silent_holder().is_some() {
+            return refuse();
+        }
+        match self.newest().filter(|newest| newest.member != self.own.member) {
             Some(newest) => Err(format!("recover {}, whose data is at least as new", newest.name)),
             None => Ok(()),
+        }
+    }
+}
+
+impl fmt::Display for Advice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const LOST: &str = "has lost the data of most voters";
+        match self {
+            Self::LeaderUnheard { url } => write!(
+                f,
+                "has a leader at {}, from which this machine has not heard. If that lasts, repair \
+                 the network between them. If this machine's address has changed, restart it",
+                url.as_deref().unwrap_or("an unknown address")
+            ),
+            Self::AwaitData => write!(f, "waits for a leader, which must send the cluster's data"),
+            Self::MostAnswer => write!(
+                f,
+                "waits for a leader, although most voters answer. If that lasts, check their \
+                 disks, that each reaches the others, and that proxies pass the header Upgrade"
+            ),
+            Self::AwaitFounders => write!(f, "waits for its other founders"),
+            Self::StartVoters { labels } => write!(
+                f,
+                "waits for a leader, which needs most voters. Start {}, or repair the connection. \
+                 If a disk is gone for good, start an empty machine at its address",
+                labels.join(" and ")
+            ),
+            Self::StartHolder { label } => write!(
+                f,
+                "{LOST}. Start {label}, which may have the newest data. If it is gone for good, \
+                 too, run `quorate ctl cluster recover --force`"
+            ),
+            Self::Recover { name } => write!(
+                f,
+                "{LOST}. If their disks cannot come back, run `quorate ctl cluster recover` with \
+                 the endpoint of {name}, which may lack the last writes"
+            ),
+            Self::Restore => write!(
+                f,
+                "{LOST}. If their disks cannot come back, empty all machines, and start them with \
+                 --restore-from"
+            ),
         }
     }
 }

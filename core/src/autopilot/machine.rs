@@ -12,17 +12,17 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use quorate_proto::etcdserverpb::{QuorateClusterMember, QuorateClusterStatus};
+use quorate_proto::etcdserverpb::{Member, QuorateClusterMember, QuorateClusterStatus};
 
-use super::contacts::Contacts;
+use super::contacts::{Contacts, peer_urls};
 use super::health::Health;
 use super::leaderless::Findings;
 use super::plan::{Action, Plan};
-use super::profile::{DAMAGED, DISK_LOW};
+use super::profile::Defect;
 use super::retirement::Requests;
 use super::{
     FormerCluster, Input, LOG_INTERVAL, Output, Profile, Reply, Settings, VOTERS_MAX, copies,
@@ -94,7 +94,7 @@ impl Autopilot {
             next_at: (!settings.addresses.is_empty()).then_some(now),
             settings,
             facts: Arc::new(Facts { cluster, member, ..Facts::default() }),
-            founders: initial_index.filter(|it| *it > LogIndex(0) && !history.is_restored()),
+            founders: initial_index.filter(|last| *last > LogIndex(0) && !history.is_restored()),
             opened_at: now,
             is_located: false,
             is_removal_agreed: None,
@@ -137,7 +137,8 @@ impl Autopilot {
         }
         let (role, before) = (facts.role, self.facts.role);
         if role != before {
-            (self.status, self.resize) = (None, None);
+            self.status = None;
+            self.resize = None;
             if role.is_leader || before.is_leader {
                 self.forget_answers();
             }
@@ -153,8 +154,9 @@ impl Autopilot {
         let (role, from) = (self.facts.role, MemberId(asker.member));
         let is_other = asker.is_open && !asker.is_peer(&self.facts);
         let is_removed = self.facts.removed.contains(&from) && !is_other;
-        if role.is_leader && !is_removed && (is_other || asker.cluster == self.facts.cluster.get())
-        {
+        // The status names a member of another cluster, but not a machine that wants to join one.
+        let is_concerned = is_other || asker.cluster == self.facts.cluster.get();
+        if role.is_leader && is_concerned && !is_removed {
             self.note_caller(now, asker);
         } else if role.leader == Some(from) && !is_other {
             self.status = asker.status.clone().map(|status| (status, now));
@@ -165,16 +167,21 @@ impl Autopilot {
     /// Returns the status that the leader has sent last, or says why there is none.
     pub fn status(&self, now: Time) -> QuorateClusterStatus {
         let (facts, contacts) = (&*self.facts, &self.contacts);
-        let next = match &self.status {
-            Some((status, at)) if now.since(*at) < self.freshness() => return status.clone(),
-            _ if facts.role.leader.is_none() => {
-                let own = &self.describe(now);
-                return status::without_leader(facts, &Findings { own, source: own, contacts });
-            }
-            _ if !self.is_on() => "changes nothing without --join",
-            _ => "has no status from the leader, which is new or runs without --join",
+        if let Some((status, at)) = &self.status
+            && now.since(*at) < self.freshness()
+        {
+            return status.clone();
+        }
+        let own = &self.describe(now);
+        if !own.has_leader() {
+            return status::without_leader(facts, &Findings { own, source: own, contacts });
+        }
+        let next = if self.is_on() {
+            "has no status from the leader, which is new or runs without --join"
+        } else {
+            "changes nothing without --join"
         };
-        let exposure = status::exposure(facts, [&self.describe(now)].into_iter());
+        let exposure = status::exposure(facts, [own].into_iter());
         status::of(facts, format!("{next}{exposure}"), |_| "unknown".into())
     }
 
@@ -194,7 +201,7 @@ impl Autopilot {
     /// Checks that this member may become the only voter.
     pub(crate) fn check_recovery(&self, now: Time, is_forced: bool) -> Result<(), String> {
         let own = &self.describe(now);
-        if own.leader == 0 && !self.contacts.has_tried(&self.targets()) {
+        if !own.has_leader() && !self.contacts.has_tried(&self.targets()) {
             return Err("this member is still asking the others".into());
         }
         Findings { own, source: own, contacts: &self.contacts }.check_recovery(is_forced)
@@ -271,8 +278,11 @@ impl Autopilot {
         if !asker.is_open && self.facts.roster.is_retired(&asker.name) {
             return;
         }
-        let is_listed = asker.is_open && self.urls_of(asker.member).contains(&asker.url);
-        for url in bounded(core::slice::from_ref(&asker.url)).filter(|_| !is_listed) {
+        // The leader asks a listed member anyway.
+        if asker.is_open && self.urls_of(asker.member).contains(&asker.url) {
+            return;
+        }
+        for url in bounded(core::slice::from_ref(&asker.url)) {
             if self.callers.len() < GREETINGS_MAX || self.callers.contains_key(url) {
                 self.callers.insert(url.clone(), (asker.name.clone(), now));
             }
@@ -297,11 +307,6 @@ impl Autopilot {
     fn describe(&self, now: Time) -> Profile {
         let facts = &*self.facts;
         let last_calls = LAST_CALLS_MIN.max(self.settings.election_timeout);
-        let defects = [
-            (facts.is_fenced, DAMAGED),
-            (facts.is_disk_low, DISK_LOW),
-            (!facts.is_published, "it waits for the cluster's data"),
-        ];
         Profile {
             name: self.settings.name.clone(),
             url: if self.is_located { self.settings.url.clone() } else { String::new() },
@@ -314,7 +319,7 @@ impl Autopilot {
             roster: (*facts.roster).clone(),
             applied: facts.applied.get(),
             leader: facts.role.leader.map_or(0, MemberId::get),
-            defect: defects.iter().find(|(has, _)| *has).map_or("", |(_, text)| text).into(),
+            defect: Defect::of(facts).map_or("", Defect::as_str).into(),
             resize: self.resize.map(|(voters, _)| voters),
             retirements: self.retirements.by_name(),
             knows_retirement: true,
@@ -329,7 +334,8 @@ impl Autopilot {
 
     /// A member's URLs in the membership.
     fn urls_of(&self, member: u64) -> &[String] {
-        self.facts.members.iter().find(|it| it.id == member).map_or(&[], |it| &it.peer_ur_ls)
+        let listed = self.facts.members.iter().find(|listed| listed.id == member);
+        listed.map_or(&[], |listed| &listed.peer_ur_ls)
     }
 
     /// The URLs to ask.
@@ -337,19 +343,19 @@ impl Autopilot {
         let (facts, settings) = (&*self.facts, &self.settings);
         let has_moved = !self.urls_of(facts.member.get()).contains(&settings.url);
         let is_lost = facts.role.leader.is_none() || has_moved;
-        let mut urls = Vec::new();
-        if is_lost || facts.role.is_leader || self.resize.is_some() || !self.retirements.is_empty()
-        {
-            urls.extend(facts.members.iter().flat_map(|it| it.peer_ur_ls.clone()));
-            urls.extend(self.callers.keys().cloned());
+        let looks_around = is_lost || facts.role.is_leader;
+        let has_request = self.resize.is_some() || !self.retirements.is_empty();
+        if !looks_around && !has_request {
+            return Vec::new();
         }
-        if is_lost || facts.role.is_leader {
+        let mut urls: Vec<String> = peer_urls(&facts.members).collect();
+        urls.extend(self.callers.keys().cloned());
+        if looks_around {
             urls.extend_from_slice(&settings.addresses);
         }
-        if is_lost {
-            let peers = self.contacts.profiles().filter(|it| it.is_peer(facts));
-            let newest = peers.max_by_key(|it| it.applied).map_or(&[][..], |it| &it.members);
-            urls.extend(newest.iter().flat_map(|it| it.peer_ur_ls.clone()));
+        let peers = self.contacts.profiles().filter(|machine| machine.is_peer(facts));
+        if is_lost && let Some(newest) = peers.max_by_key(|peer| peer.applied) {
+            urls.extend(peer_urls(&newest.members));
         }
         urls.retain(|url| has_moved || *url != settings.url);
         urls
@@ -359,7 +365,8 @@ impl Autopilot {
     fn locate_self(&mut self, now: Time) {
         let (member, url) = (self.facts.member, &self.settings.url);
         let Self { settings, facts, contacts, is_located, .. } = &*self;
-        if let Some(advice) = copies::find(settings, facts, contacts, *is_located) {
+        if let Some(sign) = copies::find(settings, facts, contacts, *is_located) {
+            let advice = sign.to_string();
             self.next_at = None;
             return self.outputs.push_back(Output::Stop(advice));
         }
@@ -384,8 +391,8 @@ impl Autopilot {
         } else if self.explains_at <= now {
             self.explains_at = now + LOG_INTERVAL;
             let QuorateClusterStatus { next, members, .. } = self.status(now);
-            let line = |it: &QuorateClusterMember| {
-                format!(". {}: {}", status::label_of(&it.name, it.id), it.condition)
+            let line = |member: &QuorateClusterMember| {
+                format!(". {}: {}", status::label_of(&member.name, member.id), member.condition)
             };
             let members: String = members.iter().map(line).collect();
             // Founders never open at the same moment.
@@ -400,7 +407,7 @@ impl Autopilot {
         // A member that has lost its store knows no timeline, and has no data that could count.
         let has_no_store = self.facts.is_fenced && self.facts.history.first_entry == 0;
         let answers = self.contacts.replies(url).iter().filter_map(Reply::profile);
-        for answer in answers.filter(|it| it.is_peer(&self.facts)) {
+        for answer in answers.filter(|answer| answer.is_peer(&self.facts)) {
             if answer.removed == own.get() {
                 *self.is_removal_agreed.get_or_insert(false) |=
                     has_no_store || answer.timeline == timeline;
@@ -409,7 +416,7 @@ impl Autopilot {
             // A second answer in one interval would be measured against a newer commit.
             let place = self.urls_of(answer.member).iter().chain([&answer.url]).find(|url| {
                 let mut answers = self.contacts.at(core::slice::from_ref(url));
-                answers.any(|it| it.is_member(&self.facts, answer.member))
+                answers.any(|other| other.is_member(&self.facts, answer.member))
             });
             if role.is_leader && place == Some(url) {
                 let health = self.health.entry(answer.member).or_default();
@@ -425,23 +432,31 @@ impl Autopilot {
         self.health.retain(|id, _| own.members.iter().any(|member| member.id == *id));
         let health = self.health.entry(own.member).or_default();
         health.on_answer(now, now, own, own.member, own.applied);
-        for member in own.members.iter().filter(|it| it.id != own.member) {
-            let urls = &member.peer_ur_ls;
-            let mut answers = self.contacts.at(urls).chain(self.contacts.reachable());
-            if self.contacts.has_tried(urls)
-                && !answers.any(|it| it.is_member(&self.facts, member.id))
-            {
-                let health = self.health.entry(member.id).or_default();
-                health.on_silence(now);
-                // The release and flags of a member that is gone must not pause the cluster.
-                let is_dead = health.silence(now) >= Some(self.settings.replace_after);
-                if is_dead || self.contacts.at(urls).next().is_some() {
-                    (health.is_unsupported, health.has_join) = (false, None);
-                }
-                if urls.iter().any(|url| self.contacts.replies(url).contains(&Reply::Unsupported)) {
-                    health.on_unsupported(now);
-                }
-            }
+        for member in own.members.iter().filter(|member| member.id != own.member) {
+            self.check_silence(now, member);
+        }
+    }
+
+    fn check_silence(&mut self, now: Time, member: &Member) {
+        let urls = &member.peer_ur_ls;
+        if !self.contacts.has_tried(urls) {
+            return;
+        }
+        let mut answers = self.contacts.at(urls).chain(self.contacts.reachable());
+        if answers.any(|answer| answer.is_member(&self.facts, member.id)) {
+            return;
+        }
+        let health = self.health.entry(member.id).or_default();
+        health.on_silence(now);
+        // The release and flags of a member that is gone must not pause the cluster.
+        let is_dead = health.silence(now) >= Some(self.settings.replace_after);
+        let is_displaced = self.contacts.at(urls).next().is_some();
+        if is_dead || is_displaced {
+            health.is_unsupported = false;
+            health.has_join = None;
+        }
+        if self.contacts.is_unsupported(urls) {
+            health.on_unsupported(now);
         }
     }
 
@@ -473,14 +488,17 @@ impl Autopilot {
             Step { term, members: self.facts.members.to_vec(), roster_version, change, roster };
         let earlier = self.due.take().filter(|due| due.step == step);
         let mut due = earlier.unwrap_or(DueStep { step, since: now, emitted_at: None });
-        // An operator may stop machines, and shrink the cluster in the same second.
-        let is_confirmed = self.health.values().all(|it| it.is_confirmed_since(due.since));
-        let is_under_way =
-            due.emitted_at.is_some_and(|at| now.since(at) < self.settings.election_timeout);
-        if !is_under_way && (is_confirmed || !may_change_voters) {
-            due.emitted_at = Some(now);
-            self.outputs.push_back(Output::Step(Box::new(due.step.clone())));
+        // The step may still be under way.
+        if due.emitted_at.is_some_and(|at| now.since(at) < self.settings.election_timeout) {
+            return due;
         }
+        // An operator may stop machines, and shrink the cluster in the same second.
+        let is_confirmed = self.health.values().all(|health| health.is_confirmed_since(due.since));
+        if may_change_voters && !is_confirmed {
+            return due;
+        }
+        due.emitted_at = Some(now);
+        self.outputs.push_back(Output::Step(Box::new(due.step.clone())));
         due
     }
 }

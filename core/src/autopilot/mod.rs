@@ -25,11 +25,13 @@ mod leaderless;
 mod machine;
 mod plan;
 mod profile;
+mod reason;
 mod restoration;
 mod retirement;
 mod status;
 #[cfg(test)]
 mod tests;
+mod wait;
 
 use alloc::boxed::Box;
 use alloc::string::String;

@@ -11,15 +11,15 @@
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::vec;
 use alloc::vec::Vec;
-use alloc::{format, vec};
 
 use quorate_proto::etcdserverpb::Member;
 
 use super::contacts::Contacts;
 use super::founders::{are_founders, natural_order};
 use super::health::Health;
-use super::status::label;
+use super::reason::{Death, Pause, Reason};
 use super::{Profile, Settings};
 use crate::ids::MemberId;
 use crate::member::{ApplyRules, Facts, Roster};
@@ -39,8 +39,7 @@ pub(super) enum Action {
     SetRoster(Roster),
 }
 
-/// An action, and a sentence that says what it does and why.
-pub(super) type Planned = (Action, String);
+pub(super) type Planned<'a> = (Action, Reason<'a>);
 
 /// All that a leader knows.
 pub(super) struct Plan<'a> {
@@ -57,62 +56,61 @@ pub(super) struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    pub(super) fn next(&self) -> Option<Planned> {
+    pub(super) fn next(&self) -> Option<Planned<'_>> {
         if self.pause().is_some() || !self.has_asked_all() {
             return None;
         }
         self.keep_roster()
             .or_else(|| self.follow_request())
-            .or_else(|| self.follow_move())
+            .or_else(|| self.managed().find_map(|member| self.follow_move(member)))
             .or_else(|| self.dismiss_retired())
             .or_else(|| self.keep_size())
             .or_else(|| self.drop_spare())
-            .or_else(|| self.add_newcomer())
+            .or_else(|| self.newcomers().find_map(|newcomer| self.add(newcomer)))
     }
 
     pub(super) fn has_asked_all(&self) -> bool {
         self.facts.members.iter().all(|member| self.health.contains_key(&member.id))
     }
 
-    /// Why no step may be taken.
-    pub(super) fn pause(&self) -> Option<String> {
-        let members = &*self.facts.members;
-        if let Some(old) = members.iter().find(|it| self.health(it).is_unsupported) {
-            return Some(format!("{} runs etcd or an older release", label(old)));
+    pub(super) fn pause(&self) -> Option<Pause<'_>> {
+        let mut members = self.facts.members.iter();
+        if let Some(old) = members.find(|member| self.health(member).is_unsupported) {
+            return Some(Pause::Unsupported(old));
         }
         if self.facts.apply_rules == ApplyRules::Etcd {
-            return Some("a member may still run etcd or an older release".into());
+            return Some(Pause::RulesOfEtcd);
         }
-        let is_new = self.managed().next().is_none();
-        let concerned = |it: &&Member| if is_new { !it.is_learner } else { self.is_managed(it) };
-        let must_answer = is_new && !are_founders(self.facts);
-        members.iter().filter(concerned).find_map(|it| match self.health(it).has_join {
-            Some(false) => Some(format!("{} runs without --join", label(it))),
-            None if must_answer => Some(format!("{} has not answered with --join", label(it))),
+        if self.has_roster() {
+            let manual = self.managed().find(|member| self.health(member).has_join == Some(false));
+            return manual.map(Pause::WithoutJoin);
+        }
+        // The first roster takes all voters. Founders have shown that they run with --join.
+        self.facts.voters().find_map(|voter| match self.health(voter).has_join {
+            Some(false) => Some(Pause::WithoutJoin(voter)),
+            None if !are_founders(self.facts) => Some(Pause::Unanswered(voter)),
             _ => None,
         })
     }
 
-    fn keep_roster(&self) -> Option<Planned> {
+    fn has_roster(&self) -> bool {
+        self.managed().next().is_some()
+    }
+
+    fn keep_roster(&self) -> Option<Planned<'_>> {
         let roster = &*self.facts.roster;
         // This member may have applied the roster's entry with a release that ignores it.
-        let answers = self.facts.members.iter().filter_map(|it| self.answer_of(it));
-        let earlier = answers.filter(|it| it.applied <= self.own.applied);
-        if let Some(newer) = earlier.map(|it| &it.roster).find(|it| it.version > roster.version) {
-            let why = "takes the wanted size from a member that knows a newer one";
-            return Some((Action::SetRoster(newer.clone()), why.into()));
+        let mut earlier = self.answers().filter(|answer| answer.applied <= self.own.applied);
+        if let Some(answer) = earlier.find(|answer| answer.roster.version > roster.version) {
+            return Some((Action::SetRoster(answer.roster.clone()), Reason::NewerRoster));
         }
-        if self.managed().next().is_none() {
-            let voters = self.own.count_voters().max(self.settings.initial_voters);
-            let why = format!("keeps {voters} voters from now on: all voters run with --join");
-            return Some((
-                self.set_roster(voters as u32, self.facts.voters().map(|it| it.id)),
-                why,
-            ));
+        if !self.has_roster() {
+            let voters = self.own.count_voters().max(self.settings.initial_voters) as u32;
+            let ids = self.facts.voters().map(|voter| voter.id);
+            return Some((self.set_roster(voters, ids), Reason::FirstRoster { voters }));
         }
         let voters = self.resize.filter(|voters| *voters != roster.voters)?;
-        let why = format!("keeps {voters} voters from now on: a client asked for it");
-        Some((self.set_roster(voters, []), why))
+        Some((self.set_roster(voters, []), Reason::Resize { voters }))
     }
 
     fn set_roster(&self, voters: u32, added: impl IntoIterator<Item = u64>) -> Action {
@@ -123,7 +121,7 @@ impl Plan<'_> {
 
     /// The next version of the roster, without the members that were removed.
     pub(super) fn next_roster(&self) -> Roster {
-        let members = self.managed().map(|it| it.id).chain(self.expected()).collect();
+        let members = self.managed().map(|member| member.id).chain(self.expected()).collect();
         let version = self.facts.roster.version.saturating_add(1);
         Roster { version, members, ..(*self.facts.roster).clone() }
     }
@@ -139,81 +137,80 @@ impl Plan<'_> {
     /// Whether no member has or had this ID.
     fn is_free(&self, id: u64) -> bool {
         let Facts { members, removed, .. } = self.facts;
-        id != 0 && members.iter().all(|it| it.id != id) && !removed.contains(&MemberId(id))
+        id != 0 && members.iter().all(|member| member.id != id) && !removed.contains(&MemberId(id))
     }
 
-    fn follow_move(&self) -> Option<Planned> {
-        self.managed().find_map(|member| {
-            let is_it = |it: &&Profile| it.is_member(self.facts, member.id);
-            let places = self.contacts.reachable().chain([self.own]).filter(is_it);
-            // If two processes have one ID, the unlisted process stops by itself.
-            let is_listed = |it: &Profile| member.peer_ur_ls.contains(&it.url);
-            let place @ Profile { url, .. } =
-                places.max_by_key(|it| (is_listed(it), it.applied))?;
-            if is_listed(place) {
-                return None;
-            }
-            if let Some(holder) = self.own.member_at(url) {
-                return self.release_url(holder, url);
-            }
-            let why = format!("follows {} to {url}: it answers there now", label(member));
-            Some((set_urls(member, vec![url.clone()]), why))
-        })
+    fn follow_move<'a>(&'a self, member: &'a Member) -> Option<Planned<'a>> {
+        let machines = self.contacts.reachable().chain([self.own]);
+        let places = machines.filter(|machine| machine.is_member(self.facts, member.id));
+        // If two processes have one ID, the unlisted process stops by itself.
+        let is_listed = |place: &Profile| member.peer_ur_ls.contains(&place.url);
+        let place = places.max_by_key(|place| (is_listed(place), place.applied))?;
+        if is_listed(place) {
+            return None;
+        }
+        let url = &place.url;
+        if let Some(holder) = self.own.member_at(url) {
+            return self.release_url(holder, url);
+        }
+        Some((set_urls(member, vec![url.clone()]), Reason::Moved { member, url }))
     }
 
     /// No two members may have the same URL. The member stays, since it may have moved.
-    fn release_url(&self, holder: &Member, url: &str) -> Option<Planned> {
-        let why = format!("takes {url} from {}: its data is not there any more", label(holder));
-        self.is_managed(holder).then(|| (set_urls(holder, Vec::new()), why))
+    fn release_url<'a>(&self, holder: &'a Member, url: &'a str) -> Option<Planned<'a>> {
+        if !self.is_managed(holder) {
+            return None;
+        }
+        Some((set_urls(holder, Vec::new()), Reason::UrlVacated { holder, url }))
     }
 
-    fn keep_size(&self) -> Option<Planned> {
+    fn keep_size(&self) -> Option<Planned<'_>> {
         let (voters, wanted) = (self.own.count_voters(), self.facts.roster.voters());
-        let (change, why) = if voters > wanted {
-            let surplus = self.choose_surplus()?;
-            let why = format!("removes {}: {wanted} of {voters} voters are wanted", label(surplus));
-            (Change::Remove(MemberId(surplus.id)), why)
+        let (change, reason) = if voters > wanted {
+            let voter = self.choose_surplus()?;
+            (removal(voter), Reason::Surplus { voter, voters, wanted })
         } else {
             self.replace_or_promote(wanted - voters)?
         };
-        self.is_safe(&change).then_some((Action::Change(change), why))
+        self.is_safe(&change).then_some((Action::Change(change), reason))
     }
 
     /// Whether the voters that keep up are a quorum after this change.
     pub(super) fn is_safe(&self, change: &Change) -> bool {
-        let keeps_up = |id: MemberId| self.health.get(&id.get()).is_some_and(|it| it.keeps_up);
+        let keeps_up =
+            |id: MemberId| self.health.get(&id.get()).is_some_and(|health| health.keeps_up);
         keeps_quorum(&self.facts.members, change, keeps_up)
     }
 
     /// A dead voter is removed first: as long as it counts, a promotion raises the quorum.
-    fn replace_or_promote(&self, missing: usize) -> Option<(Change, String)> {
-        let mut ready: Vec<&Member> = self.successors().filter(|it| self.is_stable(it)).collect();
+    fn replace_or_promote(&self, missing: usize) -> Option<(Change, Reason<'_>)> {
+        let mut ready: Vec<_> = self.successors().filter(|spare| self.is_stable(spare)).collect();
         ready.sort_by_key(|spare| natural_order(&spare.name));
-        let dead = self.managed_voters().find_map(|it| Some((it, self.cause_of_death(it)?)));
-        if let Some((dead, cause)) = dead.filter(|_| ready.len() > missing) {
-            let why = format!("removes {}: {cause}, and a spare is ready", label(dead));
-            return Some((Change::Remove(MemberId(dead.id)), why));
+        let dead =
+            self.managed_voters().find_map(|voter| Some((voter, self.cause_of_death(voter)?)));
+        let has_replacement = ready.len() > missing;
+        if has_replacement && let Some((dead, cause)) = dead {
+            return Some((removal(dead), Reason::Dead(dead, cause)));
         }
-        let spare = ready.first()?;
-        let need = match missing {
-            0 => format!("{} is retired", label(self.retired_voter()?)),
-            _ => "a voter is missing".into(),
-        };
-        let why = format!("promotes {}: it has caught up, and {need}", label(spare));
-        Some((Change::Promote(MemberId(spare.id)), why))
+        let spare = *ready.first()?;
+        let promotion = Change::Promote(MemberId(spare.id));
+        if missing > 0 {
+            return Some((promotion, Reason::VoterMissing { spare }));
+        }
+        Some((promotion, Reason::VoterRetired { spare, voter: self.retired_voter()? }))
     }
 
-    fn cause_of_death(&self, voter: &Member) -> Option<&'static str> {
+    fn cause_of_death(&self, voter: &Member) -> Option<Death> {
         let health = self.health(voter);
         if let Some(silence) = health.silence(self.now) {
             // A founder has no name until it has served.
             let is_back =
                 voter.name.is_empty() || self.spares().any(|spare| spare.name == voter.name);
             if voter.peer_ur_ls.is_empty() && is_back {
-                return Some("its machine is back without data");
+                return Some(Death::BackWithoutData);
             }
             if silence >= self.settings.replace_after {
-                return Some("it is silent for --replace-after");
+                return Some(Death::Silent);
             }
         }
         // A sound member may look bad in a few answers, however short --replace-after is.
@@ -221,70 +218,93 @@ impl Plan<'_> {
             return None;
         }
         if self.is_retired(voter) {
-            return Some("it is retired");
+            return Some(Death::Retired);
         }
         let is_overdue = health.time_failing(self.now) >= Some(self.settings.replace_after);
-        is_overdue.then_some("it has not worked for --replace-after")
+        is_overdue.then_some(Death::Failing)
     }
 
     /// A voter that does not work, or else the last by name if all others keep up. A StatefulSet
     /// that shrinks ends the same machines.
     fn choose_surplus(&self) -> Option<&Member> {
         // The cluster would end below its size if another voter went before one that is leaving.
-        if self.leaving().is_some_and(|it| self.is_safe(&Change::Remove(MemberId(it.id)))) {
+        if self.leaving().is_some_and(|leaving| self.is_safe(&removal(leaving))) {
             return None;
         }
         let voters = self.managed_voters();
-        let last = voters.max_by_key(|it| (self.is_failing(it), natural_order(&it.name)))?;
+        let last =
+            voters.max_by_key(|voter| (self.is_failing(voter), natural_order(&voter.name)))?;
         if self.is_failing(last) {
             return Some(last);
         }
-        let mut others = self.facts.voters().filter(|it| it.id != last.id);
-        (self.retired_voter().is_none() && others.all(|it| self.is_stable(it))).then_some(last)
+        // The retired voter goes instead, once its clients have left.
+        if self.retired_voter().is_some() {
+            return None;
+        }
+        let mut others = self.facts.voters().filter(|voter| voter.id != last.id);
+        others.all(|voter| self.is_stable(voter)).then_some(last)
+    }
+
+    fn drop_spare(&self) -> Option<Planned<'_>> {
+        let gone = self.spares().find(|spare| self.is_gone(spare))?;
+        Some((Action::Change(removal(gone)), Reason::SpareGone(gone)))
     }
 
     /// A spare that answers stays, however long its snapshot takes. It blocks no other.
-    fn drop_spare(&self) -> Option<Planned> {
+    fn is_gone(&self, spare: &Member) -> bool {
+        // Another machine has its address.
+        if spare.peer_ur_ls.is_empty() {
+            return self.is_silent_for(spare, self.timeouts(STABLE_TIMEOUTS));
+        }
+        if self.kept_spares.contains(&MemberId(spare.id)) {
+            return false;
+        }
         let limit = self.settings.replace_after.max(self.timeouts(OPENING_TIMEOUTS));
-        let is_gone = |it: &&Member| match it.peer_ur_ls.is_empty() {
-            true => self.is_silent_for(it, self.timeouts(STABLE_TIMEOUTS)),
-            false if self.kept_spares.contains(&MemberId(it.id)) => false,
-            false => self.is_silent_for(it, limit),
-        };
-        let gone = self.spares().find(is_gone)?;
-        let why = format!("removes the spare {}: it does not answer any more", label(gone));
-        Some((Action::Change(Change::Remove(MemberId(gone.id))), why))
+        self.is_silent_for(spare, limit)
     }
 
-    fn add_newcomer(&self) -> Option<Planned> {
-        let roster = &*self.facts.roster;
-        self.newcomers().find_map(|newcomer @ Profile { member: id, name, url, .. }| {
-            if let Some(holder) = self.own.member_at(url) {
-                let is_continued = self.own.is_continued_by(holder, newcomer);
-                return self.release_url(holder, url).filter(|_| !is_continued);
-            }
-            if self.spares().count() >= SPARES_MAX {
+    fn add<'a>(&'a self, newcomer: &'a Profile) -> Option<Planned<'a>> {
+        let Profile { member: id, name, url, .. } = newcomer;
+        if let Some(holder) = self.own.member_at(url) {
+            if self.own.is_continued_by(holder, newcomer) {
                 return None;
             }
-            let why = format!("adds {name} at {url} as a spare: it has asked to join");
-            if !roster.contains(MemberId(*id)) {
-                return Some((self.set_roster(roster.voters, [*id]), why));
-            }
-            let (id, name, peer_urls) = (*id, name.clone(), vec![url.clone()]);
-            let record = MemberRecord { id, name, peer_urls, is_learner: true, ..<_>::default() };
-            Some((Action::Change(Change::Add(record)), why))
-        })
+            return self.release_url(holder, url);
+        }
+        if self.spares().count() >= SPARES_MAX {
+            return None;
+        }
+        let reason = Reason::Newcomer { name, url };
+        // The roster comes first, or the member would count as added by hand.
+        if !self.facts.roster.contains(MemberId(*id)) {
+            return Some((self.set_roster(self.facts.roster.voters, [*id]), reason));
+        }
+        let record = MemberRecord {
+            id: *id,
+            name: name.clone(),
+            peer_urls: vec![url.clone()],
+            is_learner: true,
+            ..MemberRecord::default()
+        };
+        Some((Action::Change(Change::Add(record)), reason))
     }
 
     /// The machines that ask to be added, and that this leader reaches.
     pub(super) fn newcomers(&self) -> impl Iterator<Item = &Profile> {
-        let all = self.contacts.reachable().filter(|it| !self.facts.roster.is_retired(&it.name));
-        all.filter(|it| !it.is_open && it.cluster == self.own.cluster && self.is_free(it.member))
+        self.contacts
+            .reachable()
+            .filter(|machine| machine.asks_to_join(self.facts.cluster))
+            .filter(|machine| self.is_free(machine.member))
+            .filter(|machine| !self.facts.roster.is_retired(&machine.name))
+    }
+
+    pub(super) fn answers(&self) -> impl Iterator<Item = &Profile> {
+        self.facts.members.iter().filter_map(|member| self.answer_of(member))
     }
 
     pub(super) fn answer_of(&self, member: &Member) -> Option<&Profile> {
         let mut all = [self.own].into_iter().chain(self.contacts.profiles());
-        all.find(|it| it.is_member(self.facts, member.id))
+        all.find(|answer| answer.is_member(self.facts, member.id))
     }
 
     pub(super) fn health(&self, member: &Member) -> Health {
@@ -325,13 +345,17 @@ impl Plan<'_> {
         self.health(member).time_in_sync(self.now) >= Some(self.timeouts(STABLE_TIMEOUTS))
     }
 
-    pub(super) fn is_silent_for(&self, member: &Member, time: Duration) -> bool {
+    fn is_silent_for(&self, member: &Member, time: Duration) -> bool {
         self.health(member).silence(self.now) >= Some(time)
     }
 
     fn timeouts(&self, count: u32) -> Duration {
         self.settings.election_timeout * count
     }
+}
+
+pub(super) const fn removal(member: &Member) -> Change {
+    Change::Remove(MemberId(member.id))
 }
 
 fn set_urls(member: &Member, peer_urls: Vec<String>) -> Action {

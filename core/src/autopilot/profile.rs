@@ -2,7 +2,6 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -11,13 +10,60 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::founders::have_founded;
 use crate::identity::Identity;
-use crate::ids::MemberId;
+use crate::ids::{ClusterId, MemberId};
 use crate::member::{Facts, Roster};
 
-/// The defect of a member that is fenced.
-pub(super) const DAMAGED: &str = "its data is damaged";
-/// The defect of a member that gets entries only while too few others have space.
-pub(super) const DISK_LOW: &str = "its disk is nearly full";
+/// How far a machine has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// It has no entries, and runs no member.
+    Empty {
+        /// The cluster that it asks to add it.
+        joins: Option<ClusterId>,
+        /// The cluster that it agrees to found.
+        founds: Option<ClusterId>,
+        /// The founder that this process has last agreed to become.
+        founder: Option<MemberId>,
+    },
+    /// It runs as a founder, and has not seen a leader yet.
+    Founding(ClusterId),
+    /// It runs as a member of a cluster that may have data.
+    Running,
+}
+
+/// The reason why a member cannot serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Defect {
+    /// It is fenced.
+    Damaged,
+    /// It gets entries only while too few others have space.
+    DiskLow,
+    AwaitsData,
+    /// One that only a later release knows.
+    Unknown,
+}
+
+impl Defect {
+    pub(super) fn of(facts: &Facts) -> Option<Self> {
+        if facts.is_fenced {
+            return Some(Self::Damaged);
+        }
+        if facts.is_disk_low {
+            return Some(Self::DiskLow);
+        }
+        (!facts.is_published).then_some(Self::AwaitsData)
+    }
+
+    /// Profiles carry a defect as these words, so they must not change.
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Damaged => "its data is damaged",
+            Self::DiskLow => "its disk is nearly full",
+            Self::AwaitsData => "it waits for the cluster's data",
+            Self::Unknown => "it cannot serve",
+        }
+    }
+}
 
 /// A machine's description of itself, as a question or an answer. Untrusted.
 #[derive(Clone, PartialEq, Message)]
@@ -119,6 +165,49 @@ impl Reply {
 }
 
 impl Profile {
+    pub(super) fn phase(&self) -> Phase {
+        let known = |id: u64| (id != 0).then_some(id);
+        let founds = known(self.founds).map(ClusterId);
+        if self.is_open {
+            return founds.map_or(Phase::Running, Phase::Founding);
+        }
+        Phase::Empty {
+            joins: known(self.cluster).map(ClusterId),
+            founds,
+            founder: known(self.founder).map(MemberId),
+        }
+    }
+
+    pub(super) fn defect(&self) -> Option<Defect> {
+        if self.defect.is_empty() {
+            return None;
+        }
+        let mut known = [Defect::Damaged, Defect::DiskLow, Defect::AwaitsData].into_iter();
+        Some(known.find(|defect| defect.as_str() == self.defect).unwrap_or(Defect::Unknown))
+    }
+
+    /// The cluster that it agrees to found, or is founding.
+    pub(super) fn agreed_cluster(&self) -> Option<ClusterId> {
+        match self.phase() {
+            Phase::Empty { founds, .. } => founds,
+            Phase::Founding(cluster) => Some(cluster),
+            Phase::Running => None,
+        }
+    }
+
+    pub(super) fn has_agreed_to_be(&self, member: MemberId) -> bool {
+        matches!(self.phase(), Phase::Empty { founder, .. } if founder == Some(member))
+    }
+
+    pub(super) fn asks_to_join(&self, cluster: ClusterId) -> bool {
+        matches!(self.phase(), Phase::Empty { joins, .. } if joins == Some(cluster))
+    }
+
+    /// Whether it runs with these IDs, in any history.
+    pub(super) const fn runs_as(&self, cluster: ClusterId, member: MemberId) -> bool {
+        self.is_open && self.cluster == cluster.get() && self.member == member.get()
+    }
+
     /// Whether it runs as a member of that cluster, and of no other history.
     pub(super) const fn is_in(&self, cluster: u64, history: u64) -> bool {
         let differs = self.history != history && self.history != 0 && history != 0;
@@ -140,30 +229,35 @@ impl Profile {
     }
 
     /// Whether its cluster may have data.
-    pub(super) const fn has_begun(&self) -> bool {
-        self.is_open && self.founds == 0
+    pub(super) fn has_begun(&self) -> bool {
+        self.phase() == Phase::Running
     }
 
     /// Whether a cluster could go on from its data.
     pub(super) fn has_usable_data(&self) -> bool {
         let is_listed = self.members.iter().any(|member| member.id == self.member);
-        self.has_begun() && is_listed && self.defect != DAMAGED
+        self.has_begun() && is_listed && self.defect() != Some(Defect::Damaged)
     }
 
     pub(super) const fn is_leader(&self) -> bool {
         self.is_open && self.leader == self.member
     }
 
-    /// The advice for a machine that reaches this member, but not its leader.
-    pub(super) fn leader_advice(&self) -> String {
-        let leader = self.members.iter().find(|member| member.id == self.leader);
-        format!(
-            "has a leader at {}, from which this machine has not heard. If that lasts, repair the \
-             network between them. If this machine's address has changed, restart it",
-            leader
-                .and_then(|it| it.peer_ur_ls.first())
-                .map_or("an unknown address", String::as_str)
-        )
+    pub(super) const fn has_leader(&self) -> bool {
+        self.leader != 0
+    }
+
+    pub(super) fn leader_url(&self) -> Option<&String> {
+        self.members.iter().find(|member| member.id == self.leader)?.peer_ur_ls.first()
+    }
+
+    /// Whether its list of members is the cluster's newest.
+    pub(super) fn has_current_members(&self) -> bool {
+        if self.has_leader() {
+            return self.is_leader();
+        }
+        // One of two voters leads only with the other, so nobody has changed the list.
+        self.count_voters() == 2
     }
 
     /// The member that its membership has at that URL.
@@ -178,20 +272,27 @@ impl Profile {
     /// Whether that empty machine continues the member that is listed at its URL.
     ///
     /// A new ID is safer, because the member may have voted, and its disk may turn up elsewhere.
-    /// But a founder that is only late has had no disk, the autopilot cannot replace a member that
-    /// was added by hand, and one of two voters cannot add anybody.
     pub(super) fn is_continued_by(&self, member: &pb::Member, machine: &Self) -> bool {
-        let (is_voter, is_new) = (!member.is_learner, member.client_ur_ls.is_empty());
-        if is_new && machine.founder == member.id {
+        let id = MemberId(member.id);
+        let is_voter = !member.is_learner;
+        let has_served = !member.client_ur_ls.is_empty();
+        // A founder that is only late has had no disk.
+        if !has_served && machine.has_agreed_to_be(id) {
             return true;
         }
-        if !is_new && member.name != machine.name {
+        // Another machine has got the member's address.
+        if has_served && member.name != machine.name {
             return false;
         }
+        // The other one of two voters cannot add anybody.
         if is_voter && self.count_voters() == 2 {
             return true;
         }
-        let is_founder = is_voter && have_founded(&self.members, self.cluster);
-        !is_founder && !self.roster.contains(MemberId(member.id))
+        // The first roster will have all founders.
+        if is_voter && have_founded(&self.members, self.cluster) {
+            return false;
+        }
+        // The autopilot cannot replace a member that was added by hand.
+        !self.roster.contains(id)
     }
 }

@@ -14,11 +14,11 @@ use alloc::string::String;
 
 use quorate_proto::etcdserverpb::Member;
 
-use super::plan::{Action, Plan, Planned};
-use super::status::label;
+use super::Profile;
+use super::plan::{Action, Plan, Planned, removal};
+use super::reason::Reason;
 use crate::ids::MemberId;
 use crate::member::{Facts, Roster};
-use crate::membership::Change;
 use crate::time::{Duration, Time};
 
 /// Most names that stay retired. The oldest is forgotten first.
@@ -84,15 +84,16 @@ impl Plan<'_> {
         self.facts.roster.is_retired(&member.name) || self.facts.roster.leaving == member.id
     }
 
-    /// Why the requests of clients cannot be followed. An earlier release would forget them.
-    pub(super) fn obstacle_to_requests(&self) -> Option<String> {
-        self.own.retirements.first_key_value()?;
+    /// A member of an earlier release, which would forget the requests that clients have made.
+    pub(super) fn obstacle_to_requests(&self) -> Option<&Profile> {
+        if self.own.retirements.is_empty() {
+            return None;
+        }
         let mut answers = self.managed().filter_map(|member| self.answer_of(member));
-        let old = answers.find(|answer| !answer.knows_retirement)?;
-        Some(format!("retires no machine while {} runs an earlier release: upgrade it", old.name))
+        answers.find(|answer| !answer.knows_retirement)
     }
 
-    pub(super) fn follow_request(&self) -> Option<Planned> {
+    pub(super) fn follow_request(&self) -> Option<Planned<'_>> {
         let (name, is_retired) = self.own.retirements.first_key_value()?;
         if self.obstacle_to_requests().is_some() {
             return None;
@@ -101,8 +102,9 @@ impl Plan<'_> {
         roster.retired.retain(|other| other != name);
         roster.retired.extend(is_retired.then(|| name.clone()));
         roster.retired.drain(..roster.retired.len().saturating_sub(RETIRED_MAX));
-        let verb = if *is_retired { "retires" } else { "readmits" };
-        Some((Action::SetRoster(roster), format!("{verb} {name}: a client asked for it")))
+        let reason =
+            if *is_retired { Reason::Retirement { name } } else { Reason::Readmission { name } };
+        Some((Action::SetRoster(roster), reason))
     }
 
     /// The member that has been told to send its clients away.
@@ -111,30 +113,29 @@ impl Plan<'_> {
     }
 
     /// Lets one retired member leave that the cluster does not need any more.
-    pub(super) fn dismiss_retired(&self) -> Option<Planned> {
+    pub(super) fn dismiss_retired(&self) -> Option<Planned<'_>> {
         if let Some(leaving) = self.leaving() {
             return self.remove_leaving(leaving);
         }
         let has_surplus = self.own.count_voters() > self.facts.roster.voters();
         let mut unneeded = self.managed().filter(|member| member.is_learner || has_surplus);
-        let retired = unneeded.find(|member| {
-            self.is_retired(member) && self.is_safe(&Change::Remove(MemberId(member.id)))
-        })?;
-        let why = format!("sends the clients of {} to others: it is retired", label(retired));
-        Some((Action::SetRoster(Roster { leaving: retired.id, ..self.next_roster() }), why))
+        let retired =
+            unneeded.find(|member| self.is_retired(member) && self.is_safe(&removal(member)))?;
+        let roster = Roster { leaving: retired.id, ..self.next_roster() };
+        Some((Action::SetRoster(roster), Reason::Unneeded(retired)))
     }
 
-    fn remove_leaving(&self, leaving: &Member) -> Option<Planned> {
+    fn remove_leaving<'a>(&self, leaving: &'a Member) -> Option<Planned<'a>> {
         if self.facts.voters().all(|voter| voter.id == leaving.id) {
-            let why = format!("keeps {}: it is the only voter", label(leaving));
-            return Some((Action::SetRoster(Roster { leaving: 0, ..self.next_roster() }), why));
+            let roster = Roster { leaving: 0, ..self.next_roster() };
+            return Some((Action::SetRoster(roster), Reason::OnlyVoter(leaving)));
         }
-        let serves = self.answer_of(leaving).is_some_and(|it| it.knows_retirement && !it.has_left);
+        let answer = self.answer_of(leaving);
+        let serves = answer.is_some_and(|answer| answer.knows_retirement && !answer.has_left);
         if serves && !self.is_failing(leaving) {
             return None;
         }
-        let change = Change::Remove(MemberId(leaving.id));
-        let why = format!("removes {}: it is retired", label(leaving));
-        self.is_safe(&change).then_some((Action::Change(change), why))
+        let change = removal(leaving);
+        self.is_safe(&change).then_some((Action::Change(change), Reason::HasLeft(leaving)))
     }
 }

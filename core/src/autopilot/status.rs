@@ -1,20 +1,20 @@
 //! Tells operators the condition of each member, what comes next, and what that waits for.
 
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use quorate_proto::etcdserverpb::{Member, QuorateClusterMember, QuorateClusterStatus};
 
 use super::contacts::Contacts;
-use super::founders::natural_order;
+use super::founders::{are_founders, natural_order};
 use super::leaderless::Findings;
 use super::plan::{Plan, SPARES_MAX};
-use super::profile::DISK_LOW;
+use super::profile::Defect;
+use super::reason::Reason;
 use super::{Profile, Reply};
 use crate::ids::{ClusterId, MemberId};
 use crate::member::Facts;
-use crate::time::Duration;
 
 /// A member in a sentence. A machine that has lost its disk has two members of one name.
 pub(super) fn label(member: &Member) -> String {
@@ -31,37 +31,44 @@ pub(super) fn of(
     next: String,
     condition: impl Fn(&Member) -> String,
 ) -> QuorateClusterStatus {
+    // The first leader writes a roster with all founders.
+    let is_just_founded = facts.roster.version == 0 && are_founders(facts);
     let describe = |member: &Member| {
-        let (id, mut it) = (MemberId(member.id), QuorateClusterMember::default());
-        (it.id, it.name) = (member.id, member.name.clone());
-        (it.peer_urls, it.is_automatic) = (member.peer_ur_ls.clone(), facts.roster.contains(id));
-        it.role = String::from(match member.is_learner {
-            false if facts.role.leader == Some(id) => "leader",
-            false => "voter",
-            true if it.is_automatic => "spare",
-            true => "learner",
-        });
-        it.condition = condition(member);
-        it
+        let is_founder = is_just_founded && !member.is_learner;
+        let mut row = QuorateClusterMember::default();
+        row.id = member.id;
+        row.name.clone_from(&member.name);
+        row.peer_urls.clone_from(&member.peer_ur_ls);
+        row.is_automatic = is_founder || facts.roster.contains(MemberId(member.id));
+        row.role = role(facts, member).into();
+        row.condition = condition(member);
+        row
     };
     let mut members: Vec<&Member> = facts.members.iter().collect();
     members.sort_by_key(|member| natural_order(&member.name));
     let mut status = QuorateClusterStatus::default();
-    (status.voters, status.voters_wanted) = (facts.voters().count() as u32, facts.roster.voters);
-    (status.next, status.members) = (next, members.into_iter().map(describe).collect());
+    status.voters = facts.voters().count() as u32;
+    status.voters_wanted = facts.roster.voters;
+    status.next = next;
+    status.members = members.into_iter().map(describe).collect();
     status.retired.clone_from(&facts.roster.retired);
     status
 }
 
+fn role(facts: &Facts, member: &Member) -> &'static str {
+    let id = MemberId(member.id);
+    if member.is_learner {
+        return if facts.roster.contains(id) { "spare" } else { "learner" };
+    }
+    if facts.role.leader == Some(id) { "leader" } else { "voter" }
+}
+
 /// The status at a member that has no leader, and asks the others itself.
 pub(super) fn without_leader(facts: &Facts, findings: &Findings<'_>) -> QuorateClusterStatus {
-    let next = other_cluster(facts, findings.contacts).unwrap_or_else(|| findings.advice());
+    let next =
+        other_cluster(facts, findings.contacts).unwrap_or_else(|| findings.advice().to_string());
     let mut status = of(facts, next, |member| findings.condition(member));
     findings.complete(&mut status);
-    // The first leader writes the roster.
-    if findings.own.has_join && !findings.own.has_begun() {
-        status.members.iter_mut().for_each(|founder| founder.is_automatic = true);
-    }
     status.leaderless_name.clone_from(&findings.own.name);
     status
 }
@@ -80,7 +87,8 @@ pub(super) fn listed_at(contacts: &Contacts, url: &str) -> Vec<QuorateClusterMem
         let mut row = QuorateClusterMember::default();
         row.name.extend(reply.and_then(Reply::profile).map(|machine| machine.name.as_str()));
         row.peer_urls.push(url.into());
-        (row.role, row.is_automatic) = ("listed".into(), true);
+        row.role = "listed".into();
+        row.is_automatic = true;
         row.condition = match reply {
             None => "unknown".into(),
             Some(Reply::Failed(why)) => why.clone(),
@@ -116,7 +124,7 @@ pub(super) fn exposure<'a>(facts: &Facts, machines: impl Iterator<Item = &'a Pro
 
 /// A machine that has once run alone has a cluster of its own, whatever `--join` says later.
 fn other_cluster(facts: &Facts, contacts: &Contacts) -> Option<String> {
-    let other = contacts.profiles().find(|it| it.is_open && !it.is_peer(facts))?;
+    let other = contacts.profiles().find(|other| other.is_open && !other.is_peer(facts))?;
     Some(format!(
         "finds that {} has the data of another cluster. Move the data directory away on the \
          machines whose data does not count, or correct --join",
@@ -133,74 +141,89 @@ pub(super) fn cause_of_silence<'a>(contacts: &'a Contacts, member: &Member) -> &
 }
 
 impl Plan<'_> {
-    /// The status, with the sentence of the step that is due. `callers` has the URL and name of
-    /// each machine that has asked to be added or followed.
+    /// The status, with the reason for the step that is due. `callers` has the URL and name of each
+    /// machine that has asked to be added or followed.
     pub(super) fn status<'a>(
         &self,
-        step: Option<String>,
+        step: Option<Reason<'_>>,
         callers: impl Iterator<Item = (&'a String, &'a String)>,
     ) -> QuorateClusterStatus {
-        let pause = self.pause();
-        let other = other_cluster(self.facts, self.contacts);
-        let has_other_cluster = other.is_some();
-        let next = match (&pause, step) {
-            (Some(why), _) => Some(format!("changes nothing while {why}")),
-            (None, None) if !self.has_asked_all() => Some("asks the members".into()),
-            (None, step) => {
-                let step = step.or_else(|| self.obstacle_to_requests());
-                step.or(other).or_else(|| self.refusal(callers)).or_else(|| self.wait())
-            }
-        };
-        let next = next.or_else(|| {
-            let spare = self.spares().find(|it| self.is_kept_apart(it))?;
-            Some(format!("sends no entries to {}: the leader's log says why", label(spare)))
-        });
-        let alarm = self.facts.alarms.first().map(|it| it.alarm().as_str_name());
-        let next = next.or_else(|| Some(format!("has the alarm {}: see `alarm list`", alarm?)));
-        let is_settled = next.is_none();
-        let mut next = next.unwrap_or_else(|| "has nothing to do".into());
-        next +=
-            &exposure(self.facts, self.facts.members.iter().filter_map(|it| self.answer_of(it)));
+        let concern = self.concern(step, callers);
+        let next = concern.as_deref().unwrap_or("has nothing to do");
+        let next = format!("{next}{}", exposure(self.facts, self.answers()));
         let mut status = of(self.facts, next, |member| self.condition(member));
-        (status.is_active, status.is_settled) = (pause.is_none(), is_settled);
-        status.has_other_cluster = has_other_cluster;
+        status.is_active = self.pause().is_none();
+        status.is_settled = concern.is_none();
+        status.has_other_cluster = other_cluster(self.facts, self.contacts).is_some();
         status
     }
 
-    /// Why a machine that has asked is not added or followed.
-    fn refusal<'a>(
+    /// The most urgent thing that the cluster does or waits for.
+    fn concern<'a>(
         &self,
+        step: Option<Reason<'_>>,
         mut callers: impl Iterator<Item = (&'a String, &'a String)>,
     ) -> Option<String> {
-        let unreachable = callers.find_map(|(url, name)| {
-            let own = Some(self.own).filter(|it| it.url == *url);
-            let found = self.contacts.at(core::slice::from_ref(url)).chain(own);
-            if let Some(other) =
-                found.max_by_key(|it| it.name == *name).filter(|it| it.name != *name)
-            {
-                return Some(format!(
-                    "cannot reach {name}, because {url} leads to {}. Correct the \
-                     --initial-advertise-peer-urls of {name}",
-                    other.name
-                ));
-            }
-            let why = self.contacts.failure_at(url)?;
-            Some(format!(
-                "cannot reach {url}, which has asked to join: {why}. If it has ended, read its \
-                 log. Otherwise open that port, or correct its --initial-advertise-peer-urls"
-            ))
-        });
-        unreachable.or_else(|| {
-            let newcomer = self.newcomers().next()?;
-            let (name, url) = (&newcomer.name, &newcomer.url);
-            Some(match self.own.member_at(url) {
-                Some(it) if self.own.is_continued_by(it, newcomer) => {
-                    format!("waits for {name} to open")
-                }
-                Some(it) => format!("cannot add {name}: {} was added by hand at {url}", label(it)),
-                None => format!("cannot add {name}: there are {SPARES_MAX} spares already"),
-            })
-        })
+        if let Some(pause) = self.pause() {
+            return Some(format!("changes nothing while {pause}"));
+        }
+        if let Some(step) = step {
+            return Some(step.to_string());
+        }
+        if !self.has_asked_all() {
+            return Some("asks the members".into());
+        }
+        if let Some(Profile { name, .. }) = self.obstacle_to_requests() {
+            return Some(format!(
+                "retires no machine while {name} runs an earlier release: upgrade it"
+            ));
+        }
+        other_cluster(self.facts, self.contacts)
+            .or_else(|| callers.find_map(|(url, name)| self.why_unreachable(url, name)))
+            .or_else(|| self.newcomers().next().map(|newcomer| self.why_not_added(newcomer)))
+            .or_else(|| self.wait())
+            .or_else(|| self.warning())
+    }
+
+    fn warning(&self) -> Option<String> {
+        if let Some(spare) = self.spares().find(|spare| self.is_kept_apart(spare)) {
+            return Some(format!(
+                "sends no entries to {}: the leader's log says why",
+                label(spare)
+            ));
+        }
+        let alarm = self.facts.alarms.first()?.alarm().as_str_name();
+        Some(format!("has the alarm {alarm}: see `alarm list`"))
+    }
+
+    fn why_unreachable(&self, url: &String, name: &str) -> Option<String> {
+        let own = (self.own.url == *url).then_some(self.own);
+        let found: Vec<_> = self.contacts.at(core::slice::from_ref(url)).chain(own).collect();
+        if let Some(other) = found.last()
+            && found.iter().all(|machine| machine.name != name)
+        {
+            return Some(format!(
+                "cannot reach {name}, because {url} leads to {}. Correct the \
+                 --initial-advertise-peer-urls of {name}",
+                other.name
+            ));
+        }
+        let why = self.contacts.failure_at(url)?;
+        Some(format!(
+            "cannot reach {url}, which has asked to join: {why}. If it has ended, read its log. \
+             Otherwise open that port, or correct its --initial-advertise-peer-urls"
+        ))
+    }
+
+    fn why_not_added(&self, newcomer: &Profile) -> String {
+        let Profile { name, url, .. } = newcomer;
+        let Some(holder) = self.own.member_at(url) else {
+            return format!("cannot add {name}: there are {SPARES_MAX} spares already");
+        };
+        if self.own.is_continued_by(holder, newcomer) {
+            return format!("waits for {name} to open");
+        }
+        format!("cannot add {name}: {} was added by hand at {url}", label(holder))
     }
 
     /// The replacement that is due for a voter which does not work.
@@ -209,7 +232,7 @@ impl Plan<'_> {
         if self.is_retired(voter) || self.health(voter).time_failing(self.now) >= Some(limit) {
             return format!("replaces {}", label(voter));
         }
-        let state = if self.is_silent_for(voter, Duration::ZERO) { "silence" } else { "trouble" };
+        let state = if self.is_silent(voter) { "silence" } else { "trouble" };
         format!("replaces {} after {limit:?} of {state}", label(voter))
     }
 
@@ -219,28 +242,49 @@ impl Plan<'_> {
             return Some(format!("removes {leaving} after its last calls, if a quorum keeps up"));
         }
         let (voters, wanted) = (self.own.count_voters(), self.facts.roster.voters());
-        let is_silent = |it: &Member| self.is_silent_for(it, Duration::ZERO);
-        let lagging =
-            self.facts.voters().find(|it| self.health(it).time_in_sync(self.now).is_none());
-        let failing = self.facts.voters().filter(|it| is_silent(it) || self.is_failing(it));
-        let goal = match self.retired_voter().or(failing.max_by_key(|it| self.is_managed(it))) {
-            _ if voters > wanted => {
-                return Some("removes a voter once the others have kept up for a while".into());
+        if voters > wanted {
+            return Some("removes a voter once the others have kept up for a while".into());
+        }
+        if voters < wanted {
+            return Some(format!("adds a voter, {}", self.prospect()));
+        }
+        if let Some(voter) = self.retired_voter().or_else(|| self.failing_voter()) {
+            if !self.is_managed(voter) {
+                return Some(format!("does not replace {}, which was added by hand", label(voter)));
             }
-            _ if voters < wanted => "adds a voter".into(),
-            Some(it) if !self.is_managed(it) => {
-                return Some(format!("does not replace {}, which was added by hand", label(it)));
-            }
-            Some(it) => self.replacement(it),
-            None => return lagging.map(|it| format!("waits for {} to catch up", label(it))),
+            return Some(format!("{}, {}", self.replacement(voter), self.prospect()));
+        }
+        let lagging = self.facts.voters().find(|voter| !self.is_in_sync(voter))?;
+        Some(format!("waits for {} to catch up", label(lagging)))
+    }
+
+    /// A voter that does not work, and if possible one that the cluster can replace.
+    fn failing_voter(&self) -> Option<&Member> {
+        let voters = self.facts.voters();
+        let failing = voters.filter(|voter| self.is_silent(voter) || self.is_failing(voter));
+        failing.max_by_key(|voter| self.is_managed(voter))
+    }
+
+    /// Says when a spare can get a vote.
+    fn prospect(&self) -> String {
+        let usable = self.successors().filter(|spare| !self.is_silent(spare)).filter(|spare| {
+            self.answer_of(spare).and_then(Profile::defect) != Some(Defect::DiskLow)
+        });
+        let Some(best) = usable.max_by_key(|spare| self.is_stable(spare)) else {
+            return "once there is a spare: start another machine with --join".into();
         };
-        let has_space = |it: &&Member| self.answer_of(it).is_none_or(|it| it.defect != DISK_LOW);
-        let spares = self.successors().filter(|it| !is_silent(it)).filter(has_space);
-        Some(match spares.max_by_key(|it| self.is_stable(it)) {
-            None => format!("{goal}, once there is a spare: start another machine with --join"),
-            Some(it) if !self.is_stable(it) => format!("{goal}, once {} has caught up", label(it)),
-            Some(it) => format!("{goal}, if a quorum keeps up: {} is ready", label(it)),
-        })
+        if !self.is_stable(best) {
+            return format!("once {} has caught up", label(best));
+        }
+        format!("if a quorum keeps up: {} is ready", label(best))
+    }
+
+    fn is_silent(&self, member: &Member) -> bool {
+        self.health(member).silence(self.now).is_some()
+    }
+
+    fn is_in_sync(&self, member: &Member) -> bool {
+        self.health(member).time_in_sync(self.now).is_some()
     }
 
     /// Whether a spare answers, and yet the only voter has not found that their logs agree.
@@ -250,22 +294,28 @@ impl Plan<'_> {
 
     fn condition(&self, member: &Member) -> String {
         let health = self.health(member);
-        match (health.silence(self.now), self.answer_of(member)) {
-            _ if health.is_unsupported => "runs etcd or an older release".into(),
-            (Some(silence), _) => {
-                let why = cause_of_silence(self.contacts, member);
-                format!("silent for {}s: {why}", silence.as_secs())
-            }
-            _ if self.is_kept_apart(member) => "may have writes that the leader lacks".into(),
-            _ if health.time_in_sync(self.now).is_some() => "healthy".into(),
-            (None, Some(answer)) if !answer.defect.is_empty() => answer.defect.clone(),
-            (None, Some(answer)) if answer.leader != self.own.member => "hears no leader".into(),
-            (None, Some(answer)) => {
-                let behind = self.facts.committed.get().saturating_sub(answer.applied);
-                let stall = if self.is_failing(member) { ", and applies none" } else { "" };
-                format!("{behind} entries behind{stall}")
-            }
-            (None, None) => "unknown".into(),
+        if health.is_unsupported {
+            return "runs etcd or an older release".into();
         }
+        if let Some(silence) = health.silence(self.now) {
+            let why = cause_of_silence(self.contacts, member);
+            return format!("silent for {}s: {why}", silence.as_secs());
+        }
+        if self.is_kept_apart(member) {
+            return "may have writes that the leader lacks".into();
+        }
+        if self.is_in_sync(member) {
+            return "healthy".into();
+        }
+        let Some(answer) = self.answer_of(member) else { return "unknown".into() };
+        if !answer.defect.is_empty() {
+            return answer.defect.clone();
+        }
+        if answer.leader != self.own.member {
+            return "hears no leader".into();
+        }
+        let behind = self.facts.committed.get().saturating_sub(answer.applied);
+        let stall = if self.is_failing(member) { ", and applies none" } else { "" };
+        format!("{behind} entries behind{stall}")
     }
 }

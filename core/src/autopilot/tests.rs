@@ -48,11 +48,13 @@ fn outcome(mut machines: Vec<Join>) -> String {
                         let replies = url.bytes().map(reply).collect();
                         machines[at].handle(now, Input::Answered { url, replies });
                     }
-                    Output::Restore(it) if it.peers[0].peer_urls == ["a"] => {
+                    Output::Restore(decision) if decision.peers[0].peer_urls == ["a"] => {
                         machines[at].handle(now, Input::Restored(Ok(())));
                         assert!(machines[at].poll_timeout().is_some(), "it must ask all again");
                     }
-                    Output::Decided(it) => return format!("{} founders", it.peers.len()),
+                    Output::Decided(decision) => {
+                        return format!("{} founders", decision.peers.len());
+                    }
                     Output::Log(text) if at == 0 => last = text,
                     _ => {}
                 }
@@ -69,8 +71,8 @@ fn running(cluster: u64) -> Profile {
 #[test]
 fn machines_found_a_cluster_only_if_they_agree() {
     let (a, b) = (|list| settings("a", list), |list| settings("b", list));
-    let three = |it: Settings| Settings { initial_voters: 3, ..it };
-    let from = |backup: &str, it: Settings| Settings { restore: backup.into(), ..it };
+    let three = |settings: Settings| Settings { initial_voters: 3, ..settings };
+    let from = |backup: &str, settings: Settings| Settings { restore: backup.into(), ..settings };
     for (all, expected) in [
         (vec![from("x", a("a b")), from("x", b("a b"))], "1 founders"),
         (vec![from("x", a("a b")), from("y", b("a b"))], "b would found another"),
@@ -80,7 +82,7 @@ fn machines_found_a_cluster_only_if_they_agree() {
         (vec![a("a b"), Settings { token: "other".into(), ..b("a b") }], "b would found another"),
         (vec![a("a b"), b("a b c"), settings("c", "a b c")], "b would found another"),
         (vec![three(a("ab")), three(b("ab"))], "needs 3 machines, and --join leads to 2"),
-        (["a", "b", "c", "d"].map(|it| three(settings(it, "abcd"))).into(), "3 founders"),
+        (["a", "b", "c", "d"].map(|url| three(settings(url, "abcd"))).into(), "3 founders"),
         (vec![a("a b"), settings("w", "a b")], "advertises w, and is not reached there"),
         (vec![a("a x y")], "belong to different clusters"),
     ] {
@@ -95,7 +97,7 @@ fn ids_of_founders_are_random_unless_one_runs_an_earlier_release() {
         let machine = |url: &str, nonce| Profile { url: url.into(), nonce, ..Profile::default() };
         founders::of("token", &[&machine("a", nonces[0]), &machine("b", nonces[1])])
     };
-    assert!(ids([1, 2]).iter().all(|it| !ids([1, 3]).contains(it) && !ids([3, 2]).contains(it)));
+    assert!(ids([1, 2]).iter().all(|id| !ids([1, 3]).contains(id) && !ids([3, 2]).contains(id)));
     assert_eq!(ids([1, 0]), ids([0, 0]));
 }
 
@@ -118,6 +120,23 @@ fn empty_machine_is_a_founder_only_if_it_has_agreed_or_the_cluster_cannot_do_wit
         let leader = Profile { members, ..running(founders::cluster_of(1..=voters)) };
         let machine = Profile { founder, ..Profile::default() };
         assert_eq!(leader.is_continued_by(&leader.members[0], &machine), expected, "{machine:?}");
+    }
+}
+
+#[test]
+fn founders_are_automatic_before_the_first_roster() {
+    let founded = founders::cluster_of(1..=3);
+    for (cluster, leader) in [(founded, None), (founded, Some(MemberId(1))), (7, None)] {
+        let member = |id| pb::Member { id, is_learner: id == 4, ..<_>::default() };
+        let facts = Facts {
+            cluster: ClusterId(cluster),
+            role: Role { leader, ..Role::default() },
+            members: (1..=4).map(member).collect(),
+            ..Facts::default()
+        };
+        for row in status::of(&facts, String::new(), |_| String::new()).members {
+            assert_eq!(row.is_automatic, cluster == founded && row.id != 4, "{row:?}");
+        }
     }
 }
 
@@ -154,7 +173,7 @@ fn last_words(mut machine: Autopilot, others: &[Profile]) -> String {
         machine.handle_timeout(now);
         while let Some(output) = machine.poll_output() {
             if let Output::Ask { url, .. } = output {
-                let other = others.iter().find(|it| it.url == url).cloned().map(Box::new);
+                let other = others.iter().find(|other| other.url == url).cloned().map(Box::new);
                 let replies = vec![other.map_or(Reply::Failed("refused".into()), Reply::Profile)];
                 machine.handle(now, Input::Answered { url, replies });
             } else if let Output::Log(text) | Output::Warn(text) = output {
@@ -213,7 +232,8 @@ fn next_roster_keeps_a_newcomer_that_may_be_added_meanwhile() {
     leader.resize(now, 3).unwrap();
     leader.handle_timeout(now);
     let mut outputs = core::iter::from_fn(|| leader.poll_output());
-    let roster = outputs.find_map(|it| if let Output::Step(it) = it { it.roster } else { None });
+    let roster =
+        outputs.find_map(|output| if let Output::Step(step) = output { step.roster } else { None });
     assert_eq!(
         roster,
         Some(Roster { version: 2, voters: 3, members: vec![1, 2, 7], ..Roster::default() })
@@ -246,7 +266,8 @@ fn recovery_is_advised_only_if_empty_machines_answer_for_most_voters() {
             contacts.handle_replies(url, vec![reply.clone()]);
         }
         let findings = leaderless::Findings { own, source: own, contacts: &contacts };
-        assert_eq!(findings.advice().contains("recover"), is_advised, "{replies:?}");
+        let advice = format!("{}", findings.advice());
+        assert_eq!(advice.contains("recover"), is_advised, "{replies:?}");
         let allowed = [false, true].map(|is_forced| findings.check_recovery(is_forced).is_ok());
         assert_eq!(allowed, [is_advised, may_be_forced], "{replies:?}");
         let mut with_spare = own.clone();
@@ -275,9 +296,12 @@ fn member_that_is_behind_fails_only_while_it_applies_nothing_new() {
 
 #[test]
 fn voter_with_nearly_full_disk_counts_for_the_quorum_until_it_is_replaced() {
-    for (defect, applied, keeps_up) in
-        [(profile::DISK_LOW, 9, true), (profile::DISK_LOW, 8, false), (profile::DAMAGED, 9, false)]
-    {
+    for (defect, applied, keeps_up) in [
+        ("its disk is nearly full", 9, true),
+        ("its disk is nearly full", 8, false),
+        ("its data is damaged", 9, false),
+        ("a defect of a later release", 9, false),
+    ] {
         let mut health = health::Health::default();
         let answer = Profile { defect: defect.into(), applied, leader: 1, ..running(1) };
         health.on_answer(Time::ZERO, Time::ZERO, &answer, 1, 9);
@@ -294,7 +318,7 @@ fn flood_of_newcomers_is_bounded() {
     }
     leader.handle_timeout(Time::ZERO);
     let outputs = core::iter::from_fn(|| leader.poll_output());
-    let questions = outputs.filter(|it| matches!(it, Output::Ask { .. })).count();
+    let questions = outputs.filter(|output| matches!(output, Output::Ask { .. })).count();
     assert_eq!(questions, crate::address_book::GREETINGS_MAX + 1);
 }
 
