@@ -30,9 +30,24 @@ struct Follower {
     /// Since when it has kept up.
     fit_since: Time,
     /// The entry that it has to acknowledge next, and since when.
-    owes: (LogIndex, Time),
+    owed: LogIndex,
+    owed_since: Time,
     /// When an entry was last appended to try its disk.
     tried_at: Time,
+}
+
+impl Follower {
+    /// Begins a probation.
+    const fn new(now: Time, priority: i64) -> Self {
+        Self {
+            priority,
+            heard_at: now,
+            fit_since: now,
+            owed: LogIndex(0),
+            owed_since: now,
+            tried_at: Time::ZERO,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -73,16 +88,15 @@ pub(crate) struct Priorities {
 
 impl Priorities {
     pub(crate) fn new(own: i32, tick: Duration, election_timeout: Duration) -> Self {
-        let (followers, leader, failures, chosen, unreached) = Default::default();
         Self {
             own: own.into(),
             tick,
             election_timeout,
-            followers,
-            leader,
-            failures,
-            chosen,
-            unreached,
+            followers: BTreeMap::new(),
+            leader: None,
+            failures: BTreeMap::new(),
+            chosen: None,
+            unreached: BTreeSet::new(),
         }
     }
 
@@ -90,23 +104,22 @@ impl Priorities {
         PROBATION_ELECTIONS * self.election_timeout
     }
 
-    /// The first failure costs nothing.
     fn note_failure(&mut self, now: Time, member: MemberId) {
         let probation = self.probation();
-        let double = |it: &mut Failures| {
-            let longest = now.since(it.since).max((1 << BURST_DOUBLINGS_MAX) * probation);
-            it.probation = longest.min(2 * it.probation);
+        // The first failure costs nothing.
+        let Some(failures) = self.failures.get_mut(&member) else {
+            self.failures.insert(member, Failures { since: now, probation });
+            return;
         };
-        self.failures
-            .entry(member)
-            .and_modify(double)
-            .or_insert(Failures { since: now, probation });
+        let longest = now.since(failures.since).max((1 << BURST_DOUBLINGS_MAX) * probation);
+        failures.probation = longest.min(2 * failures.probation);
     }
 
     /// Notes who leads, or is about to.
     pub(crate) fn note_leader(&mut self, now: Time, member: MemberId, priority: i64) {
-        let former = self.leader.take_if(|it| it.member != member);
-        if let Some(former) = former.filter(|it| it.priority > priority) {
+        if let Some(former) = self.leader.take_if(|leader| leader.member != member)
+            && former.priority > priority
+        {
             self.note_failure(now, former.member);
         }
         let since = self.leader.get_or_insert(Leader { member, priority, since: now }).since;
@@ -136,13 +149,11 @@ impl Priorities {
         priority: i64,
         unreached: u64,
     ) {
-        let would_cut_off = self.followers.keys().any(|it| short_id(*it) == unreached);
-        let (owes, tried_at) = ((LogIndex(0), now), Time::ZERO);
-        let new = || Follower { priority, heard_at: now, fit_since: now, owes, tried_at };
-        let follower = self.followers.entry(from).or_insert_with(new);
+        let would_cut_off = self.followers.keys().any(|voter| short_id(*voter) == unreached);
+        let follower = self.followers.entry(from).or_insert(Follower::new(now, priority));
         follower.heard_at = now;
         if follower.priority != priority || would_cut_off {
-            *follower = new();
+            *follower = Follower::new(now, priority);
         }
     }
 
@@ -163,20 +174,15 @@ impl Priorities {
             self.note_failure(now, failed);
             self.forget(failed);
         }
-        let lag_max = self.election_timeout / 2;
-        self.followers.retain(|member, follower| {
-            let Some(matched) = matched(*member) else { return false };
-            if matched >= follower.owes.0 {
-                follower.owes = (last, now);
-            }
-            if now.since(follower.owes.1) >= lag_max {
-                follower.fit_since = now;
-            }
-            now.since(follower.heard_at) < lag_max
-        });
-        let member = self.best(now).filter(|it| self.followers[it].priority > self.own)?;
-        let probation = self.failures.get(&member).map_or(self.probation(), |it| it.probation);
+        self.check_followers(now, last, matched);
+        let member = self.best(now)?;
+        let failures = self.failures.get(&member);
+        let probation = failures.map_or(self.probation(), |failures| failures.probation);
         let follower = self.followers.get_mut(&member)?;
+        if follower.priority <= self.own {
+            return None;
+        }
+        // The last election timeout of a probation is for the trial of the disk.
         if now.since(follower.fit_since) + self.election_timeout < probation {
             return None;
         }
@@ -184,16 +190,45 @@ impl Priorities {
             follower.tried_at = now;
             return Some(Step::TryDisk);
         }
-        let is_due = now.since(follower.tried_at) >= self.election_timeout;
-        self.chosen = (is_due && self.is_present(now, member)).then_some(member);
-        self.chosen.map(Step::HandOver)
+        if now.since(follower.tried_at) < self.election_timeout {
+            return None;
+        }
+        if !self.is_present(now, member) {
+            return None;
+        }
+        self.chosen = Some(member);
+        Some(Step::HandOver(member))
+    }
+
+    /// Forgets the followers that are silent, and restarts the probation of those that lag.
+    fn check_followers(
+        &mut self,
+        now: Time,
+        last: LogIndex,
+        matched: impl Fn(MemberId) -> Option<LogIndex>,
+    ) {
+        let lag_max = self.election_timeout / 2;
+        self.followers.retain(|member, follower| {
+            let Some(matched) = matched(*member) else { return false };
+            if matched >= follower.owed {
+                follower.owed = last;
+                follower.owed_since = now;
+            }
+            if now.since(follower.owed_since) >= lag_max {
+                follower.fit_since = now;
+            }
+            now.since(follower.heard_at) < lag_max
+        });
     }
 
     /// Returns the successor of a leader that must hand over, if priorities decide that.
     pub(crate) fn successor(&self, now: Time) -> Option<MemberId> {
-        let lowest = self.followers.values().map(|it| it.priority).min()?;
-        self.best(now)
-            .filter(|it| self.followers[it].priority > lowest && self.is_present(now, *it))
+        let best = self.best(now)?;
+        let lowest = self.followers.values().map(|follower| follower.priority).min()?;
+        if self.followers[&best].priority == lowest {
+            return None;
+        }
+        self.is_present(now, best).then_some(best)
     }
 
     /// Whether it has answered the last heartbeat. Writes wait for a handover that fails.
@@ -201,9 +236,12 @@ impl Priorities {
         now.since(self.followers[&member].heard_at) < self.tick * 3 / 2
     }
 
+    /// The fit follower with the highest priority. Of equals, it has been fit for longest.
     fn best(&self, now: Time) -> Option<MemberId> {
-        let is_fit = |it: &Follower| now.since(it.fit_since) > self.election_timeout / 2;
-        let fit = self.followers.iter().filter(|(_, it)| is_fit(it));
-        fit.max_by_key(|(_, it)| (it.priority, Reverse(it.fit_since))).map(|(member, _)| *member)
+        self.followers
+            .iter()
+            .filter(|(_, follower)| now.since(follower.fit_since) > self.election_timeout / 2)
+            .max_by_key(|(_, follower)| (follower.priority, Reverse(follower.fit_since)))
+            .map(|(member, _)| *member)
     }
 }
