@@ -18,10 +18,13 @@
 mod client;
 mod cluster;
 mod disk;
+mod executor;
 mod outbox;
 mod shell;
 
 pub use cluster::{Cluster, Open};
 pub use disk::Disk;
+#[cfg(feature = "internal")]
+pub use executor::{Executor, InstantStore};
 pub use outbox::{Outbox, Packet};
 pub use shell::Shell;

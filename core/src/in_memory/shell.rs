@@ -1,15 +1,15 @@
 //! The minimal shell: it feeds a member's two machines, and executes all their outputs.
 
 use alloc::collections::BTreeMap;
-use alloc::sync::Arc;
 
+use super::executor::Executor;
 use super::{Disk, Outbox, Packet};
 use crate::Machine;
 use crate::error::StorageFault;
 use crate::ids::{LogIndex, MemberId};
 use crate::member::{Config, Replica, ReplicaInput, ReplicaOutput};
 use crate::member::{Snapshot, State, StateInput, StateOutput};
-use crate::output::{Batch, Persist};
+use crate::output::Persist;
 use crate::peer::Message;
 use crate::time::{Time, Wake};
 
@@ -123,24 +123,15 @@ where
 
     /// Executes an output of the state.
     pub fn execute_state(&mut self, output: StateOutput) {
-        let outbox = &mut self.outbox;
-        match output {
-            StateOutput::ToReplica(message) => {
-                self.replica.handle(self.now, ReplicaInput::FromState(message));
-            }
-            StateOutput::Respond { token, result } => drop(outbox.responses.insert(token, result)),
-            StateOutput::ReadReady { token, result } => drop(outbox.reads.insert(token, result)),
-            StateOutput::Stream { stream, frame } => {
-                outbox.frames.entry(stream).or_default().push_back(frame);
-            }
-            StateOutput::Publish(view) => outbox.view = Some(view),
-            StateOutput::Store(batch) => self.store(&batch),
-            StateOutput::Backup { changes, leads } => outbox.backup.push((changes, leads)),
-            StateOutput::Send { to, message } => {
-                message.message.into_iter().for_each(|message| self.send(to, message, None));
-            }
-            StateOutput::Note(note) => outbox.notes.push(note),
-            StateOutput::Halt(fault) => outbox.fault = Some(fault),
+        // A batch of an earlier epoch belongs to rows that a snapshot has replaced.
+        if matches!(&output, StateOutput::Store(batch) if batch.epoch != self.epoch) {
+            return;
+        }
+        let Self { state, disk, outbox, .. } = self;
+        let executor =
+            Executor { id: self.id, now: self.now, state, store: &mut disk.store, outbox };
+        if let Some(message) = executor.execute(output) {
+            self.replica.handle(self.now, ReplicaInput::FromState(message));
         }
     }
 
@@ -162,17 +153,5 @@ where
         self.disk.persist(batch);
         self.replica.handle(self.now, ReplicaInput::Persisted { number });
         Ok(())
-    }
-
-    fn store(&mut self, batch: &Batch) {
-        // A batch of an earlier epoch belongs to rows that a snapshot has replaced.
-        if batch.epoch == self.epoch {
-            Arc::make_mut(&mut self.disk.store).write(&batch.writes);
-            let (number, snapshot) = (batch.number, self.disk.store.clone());
-            self.state.handle(self.now, StateInput::Stored { number, snapshot });
-            if batch.sync {
-                self.state.handle(self.now, StateInput::Synced { number });
-            }
-        }
     }
 }

@@ -7,8 +7,9 @@ use prost::Message as _;
 use quorate_core::auth::AuthInfo;
 use quorate_core::backup::{Backup, Cause, Change, Input, Leadership, Notice, Origin, Output};
 use quorate_core::ids::{LogIndex, MemberId, Term, Token};
+use quorate_core::in_memory::{Executor, Outbox};
 use quorate_core::input::{Request, Role};
-use quorate_core::member::{Config, StateInput, StateOutput, ToReplica, ToState};
+use quorate_core::member::{Config, StateInput, ToReplica, ToState};
 use quorate_core::membership::force_new_cluster;
 use quorate_core::storage::Entry;
 use quorate_core::time::{Duration, Time};
@@ -158,18 +159,17 @@ impl<'a, F: Factory> Single<'a, F> {
     }
 
     fn take_outputs(&mut self) {
-        while let Some(output) = self.factory.poll_state(&mut self.state) {
-            match output {
-                StateOutput::Store(batch) => {
-                    self.directory.store.apply(&batch.writes);
-                    let (number, snapshot) = (batch.number, Arc::new(self.directory.store.clone()));
-                    self.state.handle(self.now, StateInput::Stored { number, snapshot });
-                }
-                StateOutput::Backup { changes, leads } => self.show_to_backup(changes, leads),
-                StateOutput::Publish(view) => self.view = Some(view),
-                StateOutput::ToReplica(ToReplica::Propose { data, .. }) => self.proposed.push(data),
-                _ => {}
+        let Self { state, directory: Directory { config, store }, .. } = self;
+        let outbox = &mut Outbox::default();
+        while let Some(output) = self.factory.poll_state(state) {
+            let executor = Executor { id: config.member, now: self.now, state, store, outbox };
+            if let Some(ToReplica::Propose { data, .. }) = executor.execute(output) {
+                self.proposed.push(data);
             }
+        }
+        self.view = outbox.view.take().or(self.view.take());
+        for (changes, leads) in outbox.backup.drain(..) {
+            self.show_to_backup(changes, leads);
         }
     }
 

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::error::StorageFault;
+use quorate_core::in_memory::InstantStore;
 use quorate_core::start::revision_in;
 use quorate_core::storage::{StateRead, Table, Write};
 
@@ -31,6 +32,13 @@ type Chunk = Arc<Vec<Row>>;
 pub struct Content {
     tables: [Arc<Vec<Chunk>>; Table::ALL.len()],
     bytes: u64,
+}
+
+impl InstantStore for Content {
+    fn commit(&mut self, writes: &[Write]) -> Arc<dyn StateRead> {
+        self.apply(writes);
+        Arc::new(self.clone())
+    }
 }
 
 impl Content {

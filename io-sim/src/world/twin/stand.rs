@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use quorate_core::error::Refusal;
 use quorate_core::ids::MemberId;
+use quorate_core::in_memory::{Executor, Outbox};
 use quorate_core::member::{ReplicaInput, StateInput, StateOutput, ToReplica};
 use quorate_core::peer::Message;
 use quorate_core::time::Time;
@@ -87,43 +88,43 @@ impl<'a, F: Factory> Stand<'a, F> {
     }
 
     fn execute(&mut self, now: Time, output: StateOutput) {
-        match output {
-            StateOutput::Store(batch) => {
-                self.batches += 1;
-                self.store.apply(&batch.writes);
-                let (number, snapshot) = (batch.number, Arc::new(self.store.clone()));
-                self.state.handle(now, StateInput::Stored { number, snapshot });
-                if batch.sync {
-                    self.state.handle(now, StateInput::Synced { number });
-                }
-            }
-            StateOutput::ToReplica(
-                it @ (ToReplica::Propose { .. } | ToReplica::Barrier { .. }),
-            ) => {
-                self.asked.push(it);
-            }
+        self.batches += u64::from(matches!(output, StateOutput::Store(_)));
+        let Self { state, store, .. } = self;
+        let mut outbox = Outbox::default();
+        // Nobody receives its messages, so they need no sender.
+        let executor = Executor { id: MemberId(0), now, state, store, outbox: &mut outbox };
+        if let Some(message) = executor.execute(output) {
+            self.relay(now, message);
+        }
+        self.view = outbox.view.take().or(self.view.take());
+        self.effects.add(outbox);
+    }
+
+    fn relay(&mut self, now: Time, message: ToReplica) {
+        match message {
+            ToReplica::Propose { .. } | ToReplica::Barrier { .. } => self.asked.push(message),
+            ToReplica::Published { .. }
+            | ToReplica::Watched { .. }
+            | ToReplica::Paused { .. }
+            | ToReplica::WantSnapshot => self.replica.handle(now, ReplicaInput::FromState(message)),
             // The replica stays at the entry at which the twin was opened.
-            StateOutput::ToReplica(
-                it @ (ToReplica::Published { .. }
-                | ToReplica::Watched { .. }
-                | ToReplica::Paused { .. }
-                | ToReplica::WantSnapshot),
-            ) => {
-                self.replica.handle(now, ReplicaInput::FromState(it));
-            }
-            StateOutput::Respond { result, .. } => {
-                self.effects.answers.push(Outcome::of(result).unwrap_or(Outcome::Unknown));
-            }
-            StateOutput::ReadReady { result, .. } => {
-                self.effects.reads.push(result.map(|view| view.kv().revision().get()));
-            }
-            StateOutput::Send { to, message } => {
-                self.effects.sent.extend(message.message.map(|it| (to, kind_of(&it))));
-            }
-            StateOutput::Publish(view) => self.view = Some(view),
-            StateOutput::Halt(_) => self.effects.has_halted = true,
             _ => {}
         }
+    }
+}
+
+impl Effects {
+    fn add(&mut self, outbox: Outbox) {
+        for response in outbox.responses.into_values() {
+            self.answers.push(Outcome::of(response).unwrap_or(Outcome::Unknown));
+        }
+        for read in outbox.reads.into_values() {
+            self.reads.push(read.map(|view| view.kv().revision().get()));
+        }
+        for packet in outbox.packets {
+            self.sent.insert((packet.to, kind_of(&packet.message)));
+        }
+        self.has_halted |= outbox.fault.is_some();
     }
 }
 
