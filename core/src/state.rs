@@ -10,13 +10,7 @@
 //! Any number of inputs may be fed; outputs are settled when they are drained: everything applied
 //! since the last drain leaves as one batch for the store and one published view.
 //!
-//! A shell must guarantee:
-//! - the reports of the store keep their order, and `Installed` is one of them: no `Stored`,
-//!   `Synced` or `FilesRewritten` is about another content than the one installed last;
-//! - `Stored` and `Synced` may skip numbers, and `Synced` may come without a request;
-//! - no input overtakes `EtcdMembers`;
-//! - a view is published before the answers of its drain reach clients, and before its messages
-//!   reach the replica, although both may precede the view among the outputs.
+//! [`member`](crate::member) lists the duties of a shell.
 //!
 //! Invariants:
 //! - an answer leaves only after its entry was applied, and an entry is applied only after a quorum

@@ -1,5 +1,22 @@
 //! A member's two machines, and all that enters and leaves them.
 //!
+//! # Duties of a shell
+//!
+//! A shell gives a machine any number of inputs, and then takes all its outputs, which is called a
+//! drain. It executes them in their order, and keeps these rules:
+//!
+//! 1. It publishes the view of a drain before the answers of that drain reach clients, and before
+//!    its messages reach the replica. Both may precede [`StateOutput::Publish`] among the outputs.
+//! 2. It keeps the order of the store's reports, of which [`StateInput::Installed`] is one. No
+//!    `Stored`, `Synced` or `FilesRewritten` may be about a store that a snapshot has replaced.
+//! 3. It reports the newest batch that the store has. [`StateInput::Stored`] and
+//!    [`StateInput::Synced`] may skip numbers, and `Synced` may come without a request.
+//! 4. It lets no input overtake [`StateInput::EtcdMembers`].
+//!
+//! [`in_memory::Shell`](crate::in_memory::Shell) is a short example.
+//!
+//! # Later releases
+//!
 //! Every type here can grow without breaking a shell:
 //!
 //! - Start a [`Config`] from its default, and set fields.

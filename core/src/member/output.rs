@@ -1,6 +1,5 @@
-//! All outputs of a member: one enum for each machine. Executing outputs in the order given is
-//! always correct: an output that must wait for durable data is emitted only afterwards. The one
-//! exception is a view, which is published before any answer of its drain reaches a client.
+//! All outputs of a member: one enum for each machine. An output that must wait for durable data is
+//! emitted only afterwards. [`member`](super) has the rules for their execution.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
