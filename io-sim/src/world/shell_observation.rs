@@ -14,6 +14,9 @@ use quorate_proto::raftpb::ConfChange;
 use quorate_proto::usage::limits_request::Change;
 
 use super::observe::{CallId, ClientId, Operation, Sent};
+#[cfg(not(feature = "internal"))]
+use super::troubles::{Timing, Trouble};
+#[cfg(feature = "internal")]
 pub use super::troubles::{Timing, Trouble};
 
 /// An event in a member's shell.
