@@ -271,12 +271,20 @@ impl Plan<'_> {
             self.answer_of(spare).and_then(Profile::defect) != Some(Defect::DiskLow)
         });
         let Some(best) = usable.max_by_key(|spare| self.is_stable(spare)) else {
-            return "once there is a spare: start another machine with --join".into();
+            return format!("once there is a spare: {}", self.way_to_spare());
         };
         if !self.is_stable(best) {
             return format!("once {} has caught up", label(best));
         }
         format!("if a quorum keeps up: {} is ready", label(best))
+    }
+
+    fn way_to_spare(&self) -> String {
+        let mut empty = self.contacts.profiles().filter(|machine| !machine.is_open);
+        match empty.find(|machine| !self.facts.roster.is_retired(&machine.name)) {
+            Some(machine) => format!("{} is joining. If that lasts, read its log", machine.name),
+            None => "start another machine with --join".into(),
+        }
     }
 
     fn is_silent(&self, member: &Member) -> bool {

@@ -194,6 +194,8 @@ fn member_says_what_it_finds_at_each_address() {
         (Some(1), vec![peer("b", 1), peer("d", 2)], "has nothing to do"),
         (Some(1), vec![peer("b", 1), new("b")], "cannot reach new, because b leads to other"),
         (Some(1), vec![peer("b", 1), new("a")], "cannot reach new, because a leads to a"),
+        (Some(1), vec![], "once there is a spare: start another machine"),
+        (Some(1), vec![Profile { cluster: 0, ..new("b") }], "a spare: new is joining"),
         (None, vec![new("b")], "its data is not at its address"),
         (None, vec![Profile { leader: 3, ..peer("b", 1) }], "repair the network"),
     ] {

@@ -70,7 +70,7 @@ impl MachinePages {
         status.secret_fingerprints = self.dialer.secret_fingerprints();
         let awaited = match self.progress.needs_space.load(Ordering::Relaxed) {
             true => "has space for a new member: free or enlarge its disk",
-            false => "can lock its data directory: stop any other process that uses it",
+            false => "has opened its data. If that lasts, stop any other process that uses it",
         };
         status.next = format!("waits until {} {awaited}", self.name);
         status
