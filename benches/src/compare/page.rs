@@ -7,7 +7,7 @@ mod tables;
 use std::fs;
 use std::path::Path;
 
-use self::tables::{HEADLINES, Place, TABLES, Table};
+use self::tables::{HEADLINES, Place, RECOVERIES, TABLES, Table};
 use crate::cli::{Args, Flavour};
 use crate::figure::Metric;
 use crate::row::Row;
@@ -66,7 +66,8 @@ fn render(root: &Path, lines: &[Line]) -> Outcome<[(&'static str, String); 2]> {
     for table in TABLES {
         page = replace(&page, table.name, &table_rows(table, lines)?)?;
     }
-    let readme = replace(&fs::read_to_string(root.join(README))?, "headlines", &headlines(lines)?)?;
+    let readme =
+        replace(&fs::read_to_string(root.join(README))?, "headlines", &headlines(&page, lines)?)?;
     Ok([(PAGE, page), (README, readme)])
 }
 
@@ -116,21 +117,38 @@ fn table_rows(table: &Table, lines: &[Line]) -> Outcome<Vec<Vec<String>>> {
     Ok(rows)
 }
 
-/// The better figure of each row is bold.
-fn headlines(lines: &[Line]) -> Outcome<Vec<Vec<String>>> {
-    let mut rows = vec![["", "Quorate", "etcd"].map(str::to_owned).to_vec()];
+fn headlines(page: &str, lines: &[Line]) -> Outcome<Vec<Vec<String>>> {
+    let mut rows = vec![["", "Quorate", "etcd", "ZooKeeper"].map(str::to_owned).to_vec()];
+    for &(title, fault, columns) in RECOVERIES {
+        let [Some(quorate), Some(etcd)] = columns.map(|column| recovery(page, fault, column))
+        else {
+            return Err(format!("{PAGE} has no row for a member that {fault}").into());
+        };
+        rows.push([title, quorate, etcd, ""].map(str::to_owned).to_vec());
+    }
     for &(title, wanted) in HEADLINES {
-        let row = find(lines, wanted).and_then(|line| {
-            let mut row =
-                vec![title.into(), show(line, Flavour::Quorate)?, show(line, Flavour::Etcd)?];
-            let is_ahead = (line.ratio_to(Flavour::Etcd)? > 1.0) == (line.metric == Metric::Rate);
-            let better = &mut row[if is_ahead { 1 } else { 2 }];
-            *better = format!("**{better}**");
-            Some(row)
-        });
+        let row = find(lines, wanted).and_then(|line| headline(title, line));
         rows.push(row.ok_or(format!("no figure of {title}"))?);
     }
     Ok(rows)
+}
+
+/// The time in a cell of the page's table of applications, without the count of failed calls.
+fn recovery<'a>(page: &'a str, fault: &str, column: usize) -> Option<&'a str> {
+    let cells = page.lines().find_map(|line| line.strip_prefix(&format!("| {fault} | ")))?;
+    cells.split(" | ").nth(column)?.split(',').next()
+}
+
+/// The better figure is bold.
+fn headline(title: &str, line: &Line) -> Option<Vec<String>> {
+    let rival = line.row.rival();
+    let column = if rival == Flavour::Zookeeper { 3 } else { 2 };
+    let mut row = vec![title.into(), show(line, Flavour::Quorate)?, String::new(), String::new()];
+    row[column] = show(line, rival)?;
+    let is_ahead = (line.ratio_to(rival)? > 1.0) == (line.metric == Metric::Rate);
+    let better = &mut row[if is_ahead { 1 } else { column }];
+    *better = format!("**{better}**");
+    Some(row)
 }
 
 /// Pages have processor time in microseconds, and latencies in milliseconds.

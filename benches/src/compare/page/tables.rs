@@ -145,13 +145,26 @@ pub(super) const TABLES: &[Table] = &[
 /// Members, row, case and metric of a figure.
 pub(super) type Place = (u8, Row, &'static str, Metric);
 
-/// The README's rows.
+/// The README's first rows, which `benches/applications` measures: the title, the row of its table
+/// on the page, and the columns of Quorate and etcd there.
+pub(super) const RECOVERIES: &[(&str, &str, [usize; 2])] = &[
+    ("recovery when a machine is cut off from the others", "is cut off from the others", [0, 2]),
+    ("recovery when a machine vanishes", "vanishes", [0, 2]),
+    ("the same, through the store's gateway", "vanishes", [1, 3]),
+];
+
+/// The README's other rows.
 pub(super) const HEADLINES: &[(&str, Place)] = &[
-    ("puts per second, one member", (1, Row::PutManyClients, "put/64", Rate)),
+    ("pause of writes when the leader's process is killed, ms", (3, Row::Failover, "SIGKILL", Gap)),
+    ("pause of writes when the leader falls silent, ms", (3, Row::Failover, "SIGSTOP", Gap)),
     ("puts per second, three members", (3, Row::PutManyClients, "put/64", Rate)),
+    ("the same, with a connection for each client", (3, Row::Zookeeper, "put/64", Rate)),
+    ("p99 of one client's puts, three members, ms", (3, Row::Zookeeper, "put/1", P99)),
     ("linearizable gets per second, one member", (1, Row::Get, "get/64", Rate)),
-    ("pause of writes when the leader is killed, ms", (3, Row::Failover, "SIGKILL", Gap)),
-    ("CPU for a put of one client, three members with TLS, us", (3, Row::TlsPuts, "put/1", Cpu)),
+    (
+        "CPU for one client's put, three members with TLS and watchers, us",
+        (3, Row::WatchedPuts, "put/1", Cpu),
+    ),
     ("memory with 1 million keys, MiB", (1, Row::Memory, MILLION_KEYS, RssMib)),
     ("memory of three members under puts, MiB", (3, Row::PutManyClients, "put/64", RssMib)),
 ];
