@@ -15,7 +15,7 @@
 //! - It asks [`Life::admits`] for each message and snapshot that arrives, and [`Life::speaks_to`]
 //!   for each that leaves, also for the news of a removal.
 //!
-//! `docs/identity.md` has the rules, and their limits.
+//! `docs/internals/identity.md` has the rules, and `docs/identity.md` their limits.
 
 mod directories;
 mod interface;

@@ -6,8 +6,9 @@ const HEAD: &str = "\
 # Planted bugs
 
 Mistakes that servers of this kind have made, kept to prove that the simulator finds them. Each is a
-file in `sim-tests/planted/`, and none is in the source. [Simulation](simulation.md#planted-bugs)
-shows how to run them. `cargo sim planted --no-run` generates this page.
+file in `sim-tests/planted/`, and none is in the source.
+[The simulator](internals/simulator.md#planted-bugs) can turn each one on.
+`cargo sim planted --no-run` generates this page.
 
 | Bug | Origin | Consequence | Expected oracle |
 |---|---|---|---|

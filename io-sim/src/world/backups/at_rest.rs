@@ -1,4 +1,4 @@
-//! The bucket of a cluster at rest, as "What the leader looks after" in `docs/backups.md` has it.
+//! The bucket of a cluster at rest, as `docs/internals/backups.md` describes it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The state of a cluster at rest, as `docs/simulation.md` tells it to users.
+//! The state of a cluster at rest, as `docs/internals/simulator.md` describes it.
 //!
 //! Each check reads the disks and the settings, and describes the first duty that is left.
 

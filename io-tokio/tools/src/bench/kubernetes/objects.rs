@@ -1,8 +1,8 @@
 //! Makes up objects in the shape that an API server stores: protobuf, with JSON that says who set
 //! which field. Pods of one deployment share their specification.
 //!
-//! Sizes and compression follow those of Kubernetes 1.34; `docs/bench.md` compares them. The
-//! objects cannot be decoded as Kubernetes' types.
+//! Sizes and compression follow those of Kubernetes 1.34; `docs/internals/benchmarks.md` compares
+//! them. The objects cannot be decoded as Kubernetes' types.
 
 use std::fmt::Write as _;
 
