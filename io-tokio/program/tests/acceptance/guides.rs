@@ -14,10 +14,11 @@ mod links;
 mod machines;
 mod page;
 mod session;
+mod site;
 
 use quorate_test_harness::missing;
 
-use crate::support::{find_client, reference_etcd};
+use crate::support::{DEADLINE, find_client, free_addr, reference_etcd};
 use session::{Setup, follow};
 
 /// Prints the ID of a member that does not lead.
@@ -39,8 +40,30 @@ macro_rules! pages {
 
 pages! {
     readme "README.md" {
-        Setup::default().given(include_str!("guides/given/defaults.md")).stand_in("cargo")
+        on_loopback()
+            .replacing("mktemp -d", "mktemp -d -p .")
+            .given_before("## Build and test", include_str!("guides/given/defaults.md"))
+            .stand_in("cargo")
     }
+    tutorial "docs/tutorial.md" {
+        find_client("curl");
+        on_loopback()
+            .replacing("Open <", "```console\n$ curl -s ")
+            .replacing("/console/>. ", "/console/\n<!doctype html>\n```\n")
+    }
+    emergency "docs/emergency.md" { joined() }
+    undo "docs/undo.md" {
+        service()
+            .given(include_str!("guides/given/backup.md"))
+            .given_before("## After a compaction", include_str!("guides/given/compacted.md"))
+    }
+    restore "docs/restore.md" {
+        joined()
+            .given(include_str!("guides/given/mistake.md"))
+            .replacing(" AT=2026-03-01T09:41:00Z", "")
+            .checked_by("```console\n$ quorate ctl get greeting\nhello\n```\n")
+    }
+    recover "docs/recover.md" { service().given("```console\n$ systemctl stop quorate\n```\n") }
     audit "docs/audit.md" { Setup::default().given(include_str!("guides/given/defaults.md")) }
     backups "docs/backups.md" {
         find_client("etcdctl");
@@ -102,9 +125,8 @@ pages! {
     usage "docs/usage.md" { Setup::default().given(include_str!("guides/given/member.md")) }
     gateway "docs/gateway.md" { three_members() }
     install "docs/install.md" {
-        find_client("curl");
         find_client("dpkg-deb");
-        Setup::default().given(include_str!("guides/given/defaults.md")).stand_in("cargo")
+        Setup::default().stand_in("cargo")
     }
     migration "docs/migration.md" {
         let etcd = reference_etcd::find();
@@ -162,6 +184,20 @@ fn installed() -> Setup {
 /// The running cluster of `docs/manual-cluster.md`.
 fn three_members() -> Setup {
     installed().given(&settings()).given(include_str!("guides/given/members.md"))
+}
+
+/// The running cluster of `docs/cluster.md`, with a backup.
+fn joined() -> Setup {
+    installed()
+        .given(include_str!("guides/given/joined.md"))
+        .replacing("file:///srv/backup/quorate", "$URL")
+}
+
+/// For a page whose members have the default ports. They get addresses that no other test has.
+fn on_loopback() -> Setup {
+    let [high, low] = free_addr().port().to_be_bytes();
+    let timeout = format!("{}s", DEADLINE.as_secs());
+    Setup::default().replacing("127.0.0.", &format!("127.{high}.{low}.")).replacing("30s", &timeout)
 }
 
 /// One member that runs as a service, with the package's settings.

@@ -19,7 +19,7 @@ use crate::support::api::Api;
 use crate::support::following::Following;
 use crate::support::wire::get;
 use crate::support::{
-    Cluster, DEADLINE, Options, find_client, find_optional_client, free_addr, wait_for,
+    Cluster, DEADLINE, Options, find_at, find_client, find_optional_client, free_addr, wait_for,
 };
 
 fn packaging() -> PathBuf {
@@ -277,12 +277,14 @@ fn pgo_workload_runs() {
 #[test]
 fn debian_package_has_programs_manual_and_monitoring_files() {
     find_client("dpkg-deb");
+    find_at(packaging().join("../../target/mdbook/bin/mdbook"), "no mdbook: run .ci/clients");
     let dir = TempDir::with_prefix("packaging").unwrap();
     let package = build_package(dir.path());
     let list = run(Command::new("dpkg-deb").args(["--contents", &package]));
     let mut files: Vec<&str> = list
         .lines()
         .filter(|line| !line.starts_with('d') && !line.ends_with(".md") && !line.contains("/docs/"))
+        .filter(|line| !line.contains("/html/") || line.ends_with("/index.html"))
         .map(|line| line.split(" ./").nth(1).unwrap())
         .collect();
     files.sort_unstable();
@@ -302,6 +304,7 @@ fn debian_package_has_programs_manual_and_monitoring_files() {
             "usr/share/bash-completion/completions/quorate",
             "usr/share/doc/quorate/changelog.gz",
             "usr/share/doc/quorate/copyright",
+            "usr/share/doc/quorate/html/index.html",
             "usr/share/doc/quorate/io-tokio/packaging/monitoring -> ../../../../quorate/monitoring",
             "usr/share/fish/vendor_completions.d/quorate.fish",
             "usr/share/man/man1/quorate-sim.1.gz",

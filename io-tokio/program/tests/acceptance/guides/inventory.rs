@@ -13,15 +13,21 @@ use crate::support::round::workspace;
 
 /// Pages for people who change Quorate. Their commands build and test it for minutes to hours, as
 /// `.ci/run` does.
-const FOR_DEVELOPERS: [&str; 4] =
-    ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/fuzzing.md", "docs/simulation.md"];
+const FOR_DEVELOPERS: [&str; 5] = [
+    "ARCHITECTURE.md",
+    "CONTRIBUTING.md",
+    "docs/fuzzing.md",
+    "docs/internals/simulator.md",
+    "docs/simulation.md",
+];
+
+const COMPARISONS: &str = "docs/internals/benchmarks.md";
 
 /// Blocks that are not run: page, beginning of the block, reason.
 const NOT_RUN: &[(&str, &str, &str)] = &[
-    ("README.md", "quorate secret new", "needs three machines; the test of cluster.md has them"),
     ("README.md", "$ cargo sim run", "builds for minutes; .ci/readme-sim runs it"),
     ("README.md", "$ cargo sim --planted", "builds for minutes; .ci/readme-sim runs it"),
-    ("docs/backups.md", "quorate ctl cluster recover", "join::leaderless:: loses the disks"),
+    ("docs/recover.md", "quorate ctl cluster recover", "join::leaderless:: loses the disks"),
     ("docs/discovery.md", "quorate discover", "needs three clusters; registry:: runs two"),
     ("docs/embedding.md", "let server =", "an excerpt of the crate that .ci/embedding runs"),
     ("docs/debian.md", "quorate secret issue", "needs the group that the package creates"),
@@ -44,11 +50,11 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("docs/resolvers.md", "# /etc/systemd/", "registry::resolvers:: runs it"),
     ("docs/resolvers.md", "# /etc/haproxy/", "registry::resolvers:: runs it"),
     ("docs/bench.md", "quorate bench failover", "takes minutes; bench:: runs one trial"),
-    ("docs/performance.md", "cargo build --release", "takes more than half an hour"),
-    ("docs/bench.md", "cargo build --release", "takes minutes to hours"),
-    ("docs/bench.md", "target/release/compare strain", "takes minutes"),
-    ("docs/bench.md", "target/release/discovery", "takes minutes"),
-    ("docs/bench.md", "cargo bench", "takes minutes"),
+    (COMPARISONS, "cargo build --release", "takes minutes to hours"),
+    (COMPARISONS, "mvn -f", "takes an hour"),
+    (COMPARISONS, "target/release/compare strain", "takes minutes"),
+    (COMPARISONS, "target/release/discovery", "takes minutes"),
+    (COMPARISONS, "cargo bench", "takes minutes"),
 ];
 
 /// The position of a block in [`NOT_RUN`].
@@ -60,7 +66,7 @@ pub(super) fn listed(page: &str, block: &Block) -> Option<usize> {
 /// All pages of the workspace, by their path in it.
 pub(super) fn pages() -> Vec<String> {
     let mut pages = Vec::new();
-    for folder in ["", "docs/", "docs/examples/", "docs/decisions/"] {
+    for folder in ["", "docs/", "docs/examples/", "docs/decisions/", "docs/internals/"] {
         for entry in fs::read_dir(workspace().join(folder)).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
             if name.ends_with(".md") {
@@ -132,7 +138,7 @@ fn files_and_targets_of_commands_exist() {
 #[test]
 fn flags_of_the_comparison_exist() {
     let fields = read("benches/src/compare/cli.rs");
-    let lines = blocks(&read("docs/bench.md")).into_iter().flat_map(|block| block.lines);
+    let lines = blocks(&read(COMPARISONS)).into_iter().flat_map(|block| block.lines);
     let mut checked = 0;
     for line in lines {
         let arguments = line.split_once("compare ").map_or("", |(_, arguments)| arguments);
@@ -147,11 +153,12 @@ fn flags_of_the_comparison_exist() {
 }
 
 /// Help whose flags the text mentions without a command.
-const HELP: [&str; 27] = [
+const HELP: [&str; 28] = [
     "--help",
     "backup restore --help",
     "backup undo --help",
     "backup verify --help",
+    "bench kubernetes --help",
     "bench options",
     "bench range --help",
     "ctl check perf --help",
@@ -200,12 +207,12 @@ fn commands_and_flags_in_the_text_exist() {
         "docs/tls.md",
     ];
     let mut commands = BTreeSet::new();
-    // The page on benchmarks has the flags of `compare`.
-    for page in PAGES.iter().filter(|page| **page != "docs/bench.md").chain(&others) {
+    for page in PAGES.iter().chain(&others) {
         // Every second part is a block, and of the rest, every second part is code.
         let text: String = read(page).split("```").step_by(2).collect();
         let code = text.split('`').skip(1).step_by(2);
-        for code in code.filter(|code| !code.starts_with("cargo ")) {
+        let is_foreign = |code: &str| code.starts_with("cargo ") || code.starts_with("journalctl ");
+        for code in code.filter(|code| !is_foreign(code)) {
             let (command, flags) = code.split_at(code.find("--").unwrap_or(code.len()));
             let command = command.replace("etcdctl ", "quorate ctl ");
             let help = match command.strip_prefix("quorate ") {
