@@ -19,8 +19,8 @@
 //!
 //! Invariants
 //! - Until the snapshot is installed, only votes that `check_candidate` allows are written, and
-//!   entries of leaders elected with them. So a log that is not blank is complete, and no flag on
-//!   disk is needed.
+//!   entries of leaders elected with them. So a log is complete once it has an entry of such a
+//!   leader's term. Until then, its member gets no pre-vote from another one without data.
 //! - A snapshot counts only if it was confirmed for this very start: one sent before the loss may
 //!   lack what was acknowledged after it.
 //! - Members of a new cluster, whose logs are all blank, follow plain Raft among themselves.

@@ -123,10 +123,19 @@ impl Node {
     /// Whether a leader that it has elected still fills its log. The first entries may be of a
     /// time in which this member was the only voter.
     pub(crate) fn is_being_refilled(&self) -> bool {
+        self.recovery.has_met_data && self.lags_behind_its_vote()
+    }
+
+    /// Whether its log may end before that of its lost directory, also after a restart.
+    fn may_be_half_filled(&self) -> bool {
+        let has_lost_data = self.recovery.has_met_data || self.recovery.is_replacement;
+        has_lost_data && self.lags_behind_its_vote()
+    }
+
+    /// Whether it has voted for another member, and has no entry of that term yet.
+    fn lags_behind_its_vote(&self) -> bool {
         let raft = &self.node.raft;
-        self.recovery.has_met_data
-            && ![0, raft.id].contains(&raft.vote)
-            && raft.raft_log.last_term() < raft.term
+        ![0, raft.id].contains(&raft.vote) && raft.raft_log.last_term() < raft.term
     }
 
     /// This member has never served, as others say: it has nothing it could have lost.
@@ -318,7 +327,7 @@ impl Node {
     /// with whether a member without data may grant them.
     pub(super) fn annotate(&self, messages: &mut [raftpb::Message]) {
         let asks = messages.iter().any(asks_vote);
-        let is_needed = asks && self.is_in_every_quorum();
+        let is_needed = asks && self.is_in_every_quorum() && !self.may_be_half_filled();
         let published = if asks { self.published() } else { Vec::new() };
         for message in messages {
             if asks_vote(message) {
