@@ -87,6 +87,10 @@ fn walk(
     writes.sort_by_key(|it| &it.prefix);
     let mut writes = writes.into_iter().peekable();
     kv.visit_sizes(root, (root, RevisionKey::default()), &mut |version| {
+        // A restore raises the revision by a record without a key.
+        if version.key.is_empty() {
+            return ControlFlow::Continue(());
+        }
         while let Some(write) = writes.next_if(|it| *it.prefix <= *version.key) {
             visit(&write.prefix, written(write));
         }
