@@ -14,6 +14,7 @@ mod duties;
 mod inventory;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use std::collections::BTreeSet;
 
@@ -159,6 +160,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             return Ok(());
         }
         self.check_duties().map_err(|what| format!("nobody calls, but {what}"))?;
+        self.check_usage()?;
         self.note(None, || String::from("! a fresh copy starts"));
         let index = self.inside().map(|node| self.nodes[node].applied.0.get()).max().unwrap_or(0);
         let (world, leader) = (self.fresh_copy().into(), self.leader());

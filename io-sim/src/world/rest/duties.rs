@@ -49,6 +49,14 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.check_same_rows()
     }
 
+    /// It reads all records, so it runs only once the duties are done.
+    pub(super) fn check_usage(&self) -> Result<(), String> {
+        self.check_each(|member| {
+            let view = member.view.as_ref().ok_or("does not run")?;
+            super::usage::check(view, &member.disk.store.snapshot())
+        })
+    }
+
     fn check_each(&self, check: impl Fn(&Node<F>) -> Result<(), String>) -> Result<(), String> {
         self.inside().map(|node| &self.nodes[node]).try_for_each(|member| {
             check(member).map_err(|what| format!("member {} {what}", member.id()))
