@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
+use quorate_core::backup::unattended::{self, Obstacle, Request};
 use quorate_core::backup::{History, Point, Route, Timeline, Wanted};
 use quorate_io_tokio::backup::now_ms;
 use quorate_io_tokio::backup::restore::explain::{self, show};
@@ -84,6 +85,9 @@ pub(super) fn restore(args: &Arguments) -> Result<(), Failure> {
         if bump > 0 {
             text += &format!("revisions go on from {first}; older ones count as compacted\n");
         }
+        if args.dry_run {
+            text.extend(setting_for_join(archive, timeline, wanted));
+        }
         text.extend(has_peers.then(|| for_other_members(timeline, point, bump)));
         Ok::<_, Failure>(text)
     })?;
@@ -95,6 +99,20 @@ pub(super) fn restore(args: &Arguments) -> Result<(), Failure> {
         );
     }
     print(text.as_bytes())
+}
+
+/// Names the setting for which machines would otherwise wait, after the cluster is stopped.
+fn setting_for_join(archive: &Archive, timeline: Timeline, wanted: Wanted) -> Option<String> {
+    let inventory = &archive.inventory;
+    let request = Request { wanted, timeline: Some(timeline), given_up: None };
+    let value = match unattended::choose(request, inventory, inventory) {
+        Err(Obstacle::Superseded { later, .. }) => {
+            format!("{timeline}:{:016x}, which gives up the later timeline", later.id)
+        }
+        _ if inventory.choose(wanted) == Ok(timeline) => return None,
+        _ => timeline.to_string(),
+    };
+    Some(format!("--restore-from also needs --restore-timeline {value}\n"))
 }
 
 /// Says what a restore reads.
