@@ -61,12 +61,12 @@ pages! {
         joined()
             .given(include_str!("guides/given/mistake.md"))
             .replacing(" AT=2026-03-01T09:41:00Z", "")
-            .checked_by("```console\n$ quorate ctl get greeting\nhello\n```\n")
+.given_before("## Afterwards", include_str!("guides/given/restored.md"))
+            .checked_by("```console\n$ quorate ctl endpoint health\n$ quorate ctl get greeting\nhello\n```\n")
     }
     recover "docs/recover.md" { service().given("```console\n$ systemctl stop quorate\n```\n") }
     audit "docs/audit.md" { Setup::default().given(include_str!("guides/given/defaults.md")) }
     backups "docs/backups.md" {
-        find_client("etcdctl");
         service()
     }
     cluster "docs/cluster.md" {
