@@ -62,7 +62,8 @@ pages! {
             .given(include_str!("guides/given/mistake.md"))
             .replacing(" AT=2026-03-01T09:41:00Z", "")
 .given_before("## Afterwards", include_str!("guides/given/restored.md"))
-            .checked_by("```console\n$ quorate ctl endpoint health\n$ quorate ctl get greeting\nhello\n```\n")
+            .checked_by("```console\n$ quorate ctl endpoint health\n```\n")
+            .checked_by("```console\n$ quorate ctl get greeting\nhello\n```\n")
     }
     recover "docs/recover.md" { service().given("```console\n$ systemctl stop quorate\n```\n") }
     audit "docs/audit.md" { Setup::default().given(include_str!("guides/given/defaults.md")) }
