@@ -16,6 +16,7 @@
 //! `async` functions, too: the compiler drops a function with tokio's attribute from such a target.
 
 mod capture;
+mod signals;
 
 use std::ffi::OsStr;
 use std::fmt::Display;
@@ -167,6 +168,7 @@ pub fn run_after(build: impl FnOnce(&[&str])) -> ! {
         let selected = trials.iter().filter(|trial| !arguments.is_filtered_out(trial));
         build(&selected.map(Trial::name).collect::<Vec<_>>());
     }
+    signals::catch_ignored();
     capture::capture_panics();
     let conclusion = libtest_mimic::run(&arguments, trials);
     print_slowest();

@@ -46,9 +46,8 @@ impl Fixture {
     fn start(&self, name: &str, args: &[&str]) -> Following {
         let path = workspace().join("docs/examples").join(name);
         let mut command = if name.ends_with(".py") {
-            // A background job of a shell ignores interrupts, and Python would inherit that.
-            let mut command = Command::new("env");
-            command.arg("--default-signal=INT").arg(&self.python).arg("-B").arg(path);
+            let mut command = Command::new(&self.python);
+            command.arg("-B").arg(path);
             command
         } else {
             Command::new(path)

@@ -1,5 +1,5 @@
 //! Tests that cannot run are reported as ignored, with the reason. This program runs itself for
-//! that, with a `PATH` on which nothing is found.
+//! that, with a `PATH` on which nothing is found, and also as a job in the background.
 
 use std::process::Command;
 
@@ -50,6 +50,23 @@ fn long_suites_start_only_on_request() {
     assert_eq!(text.matches("ignored (takes minutes to build").count(), 4, "{text}");
     let (_, text) = run_tests(&["--ignored", "apiserver::", "e2e::", "--skip", "common"], "0");
     assert_eq!(text.matches("ignored (go not found)").count(), 3, "{text}");
+}
+
+#[test]
+fn programs_of_tests_end_by_signals() {
+    for signal in ["HUP", "INT", "QUIT"] {
+        let script = format!("ulimit -c 0; kill -{signal} $$");
+        let status = Command::new("sh").args(["-c", &script]).status().unwrap();
+        assert_eq!(status.code(), None, "SIG{signal} is ignored");
+    }
+}
+
+#[test]
+fn signals_also_work_in_a_background_job_under_nohup() {
+    let job = r#"nohup "$0" --exact harness::programs_of_tests_end_by_signals & wait"#;
+    let program = std::env::current_exe().unwrap();
+    let output = Command::new("sh").args(["-c", job]).arg(program).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed;"), "{output:?}");
 }
 
 /// The compiler drops such a test without a warning.
