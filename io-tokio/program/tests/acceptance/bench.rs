@@ -368,9 +368,13 @@ fn failover_has_its_own_members_and_leaves_nothing() {
     let report: Value = serde_json::from_slice(&fs::read(json).unwrap()).unwrap();
     assert_eq!(report["SIGKILL"]["gaps_ms"].as_array().unwrap().len(), 1);
     for fault in ["SIGKILL", "SIGSTOP"] {
-        // A busy machine may answer late, but refuses nothing.
-        let mut errors = report[fault]["errors"].as_object().unwrap().keys();
-        assert!(errors.all(|error| error.ends_with("no answer")), "{report}");
+        // A busy machine may answer late. Members refuse calls only after an election timeout,
+        // which begins with the leader's last heartbeat before the fault.
+        let has_timed_out = report[fault]["gaps_ms"][0].as_f64().unwrap() >= 5000.0 - 100.0;
+        for error in report[fault]["errors"].as_object().unwrap().keys() {
+            let lacks_leader = error.ends_with("no leader") || error.ends_with("leader changed");
+            assert!(error.ends_with("no answer") || (has_timed_out && lacks_leader), "{report}");
+        }
     }
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     for (flag, advice) in [
