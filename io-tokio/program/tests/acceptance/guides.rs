@@ -61,15 +61,13 @@ pages! {
         joined()
             .given(include_str!("guides/given/mistake.md"))
             .replacing(" AT=2026-03-01T09:41:00Z", "")
-.given_before("## Afterwards", include_str!("guides/given/restored.md"))
+            .given_before("## Afterwards", include_str!("guides/given/restored.md"))
             .checked_by("```console\n$ quorate ctl endpoint health\n```\n")
             .checked_by("```console\n$ quorate ctl get greeting\nhello\n```\n")
     }
     recover "docs/recover.md" { service().given("```console\n$ systemctl stop quorate\n```\n") }
     audit "docs/audit.md" { Setup::default().given(include_str!("guides/given/defaults.md")) }
-    backups "docs/backups.md" {
-        service()
-    }
+    backups "docs/backups.md" { service().stand_in("chown") }
     cluster "docs/cluster.md" {
         find_client("etcdctl");
         // All addresses of the test lead to this one machine, and have free ports.
