@@ -76,6 +76,7 @@ impl Kind {
 
 /// One line of the table, with the steps before it.
 struct Row {
+    number: usize,
     call: &'static str,
     before: Vec<&'static str>,
     asks: &'static str,
@@ -94,7 +95,7 @@ fn rows() -> Vec<Row> {
             }
             before.push(step);
         } else {
-            rows.push(Row { call, before: before.clone(), asks: line });
+            rows.push(Row { number: rows.len() + 1, call, before: before.clone(), asks: line });
         }
         is_open = line.starts_with("before ") || line.starts_with('[');
     }
@@ -207,7 +208,10 @@ impl Comparison {
 
     /// Makes the call of one row as one user.
     fn ask_cell(&mut self, row: &Row, who: &str, count: usize) {
-        let fill = |words: &str| words.replace("{me}", who).replace("{n}", &count.to_string());
+        let fill = |words: &str| {
+            let words = words.replace("{me}", who).replace("{n}", &count.to_string());
+            words.replace("{row}", &row.number.to_string())
+        };
         for step in &row.before {
             if step.starts_with("root> ") {
                 self.log_in("root");
