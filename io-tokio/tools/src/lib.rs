@@ -78,6 +78,7 @@ pub fn main() -> Option<ExitCode> {
         return Some(dev::main(&words));
     }
     if text.first().is_some_and(|word| word == "backup") {
+        set_user_agent("quorate-backup");
         return Some(backup::main(&words));
     }
     if text.first().is_some_and(|word| word == "secret") {

@@ -1,9 +1,14 @@
 //! What `usage`, `clients`, `limit`, `log-level`, `top` and `history --keys-only` print.
 
+use std::process::Command;
+
 use serde_json::{Value, json};
 
-use crate::support::offline::{Tool, ctl, ctl_all, text};
-use crate::support::{Cluster, assert_eventually, reference_etcd, require_quorate, wait_for};
+use crate::support::following::Following;
+use crate::support::offline::{Tool, ctl, ctl_all, outcome, text};
+use crate::support::{
+    Cluster, assert_eventually, program, reference_etcd, require_quorate, wait_for,
+};
 
 /// The table of a snapshot after `fill`.
 const SNAPSHOT: [&str; 4] = [
@@ -116,6 +121,27 @@ fn limits_are_set_listed_and_removed() {
     assert_fails(&url, "limit set c --for-prefix /a/*", "leave out the *");
     assert_fails(&url, "limit set c --for-user app --watches 1", "clients have no user");
     assert_fails(&url, "limit quota 0", "name a size above 0");
+}
+
+#[test]
+fn tools_of_backup_and_registry_are_named_among_the_clients() {
+    require_quorate();
+    let folder = tempfile::tempdir().unwrap();
+    let backup = format!("file://{}", text(folder.path()));
+    let cluster = Cluster::start_steady(1, &[&format!("--backup-url={backup}")]);
+    let url = cluster.endpoints();
+    wait_for("a base", || {
+        outcome(Command::new(program()).args(["backup", "status", &backup])).is_ok()
+    });
+    for (agent, words) in [
+        ("quorate-backup", &["backup", "verify", &backup, "--live"][..]),
+        ("quorate-registry", &["register", "web.example.test", "127.0.0.1:80"]),
+    ] {
+        let mut command = Command::new(program());
+        command.args(words).args(["--endpoints", &url]);
+        let _running = Following::start(command);
+        wait_for(agent, || ctl(&url, "clients -w json").unwrap().contains(agent));
+    }
 }
 
 #[test]

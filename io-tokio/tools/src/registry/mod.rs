@@ -24,6 +24,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches};
+use quorate_io_tokio::client::internal::set_user_agent;
 use quorate_io_tokio::logging::LogLevel;
 
 use crate::client::Session;
@@ -48,6 +49,7 @@ pub(crate) fn main(words: &[OsString]) -> Option<ExitCode> {
         Ok(matches) => matches,
         Err(error) => return Some(flags::print_usage(&error)),
     };
+    set_user_agent("quorate-registry");
     Some(command_line::serve(LogLevel::Info, async {
         let session = Session::new(&matches)?;
         match name {
