@@ -130,16 +130,15 @@ fn tools_of_backup_and_registry_are_named_among_the_clients() {
     let backup = format!("file://{}", text(folder.path()));
     let cluster = Cluster::start_steady(1, &[&format!("--backup-url={backup}")]);
     let url = cluster.endpoints();
-    wait_for("a base", || {
-        outcome(Command::new(program()).args(["backup", "status", &backup])).is_ok()
-    });
-    for (agent, words) in [
-        ("quorate-backup", &["backup", "verify", &backup, "--live"][..]),
-        ("quorate-registry", &["register", "web.example.test", "127.0.0.1:80"]),
-    ] {
+    let tool = |words: &[&str]| {
         let mut command = Command::new(program());
         command.args(words).args(["--endpoints", &url]);
-        let _running = Following::start(command);
+        command
+    };
+    let verify = ["backup", "verify", &backup, "--live"];
+    wait_for("a backup", || outcome(&mut tool(&verify)).is_ok());
+    let _registered = Following::start(tool(&["register", "web.example.test", "127.0.0.1:80"]));
+    for agent in ["quorate-backup", "quorate-registry"] {
         wait_for(agent, || ctl(&url, "clients -w json").unwrap().contains(agent));
     }
 }
