@@ -6,6 +6,7 @@
 
 mod bad_days;
 mod size;
+mod statuses;
 mod steps;
 
 use quorate_core::Request;
@@ -63,6 +64,8 @@ struct Machine {
     is_to_retire: Option<bool>,
     /// Whether its disk is full although the faults are over.
     stays_full: bool,
+    /// Whether it has ever changed its address.
+    has_moved: bool,
     staging: Option<Staging>,
     knowledge: Knowledge,
 }
@@ -127,6 +130,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Gives a machine one of the lowest free addresses.
     pub(super) fn give_address(&mut self, node: usize) {
         let Some(join) = &mut self.join else { return };
+        join.machines[node].has_moved |= !self.nodes[node].host.urls.is_empty();
         let place = join.rng.below(3) as usize;
         let all = (1..).map(|number| format!("http://10.0.0.{number}:2380"));
         let url = all.filter(|url| self.machine_with(url).is_none()).nth(place);
@@ -235,6 +239,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         {
             self.switch_off(node, 0);
         }
+        self.ask_for_status(node);
         self.ask_for_size(node);
         self.ask_for_retirements(node);
         self.dial_around();
