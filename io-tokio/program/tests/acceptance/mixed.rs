@@ -212,9 +212,17 @@ fn mixed_cluster_works_with_tls_and_hash_checks() {
     assert_eq!(hashes.len(), 3, "{told}");
     assert!(hashes.iter().all(|hash| hash.is_u64() && *hash == hashes[0]), "{told}");
     assert_eq!(ctl.run(&["alarm", "list"]), "");
-    assert!(
-        !cluster.members.iter().any(|member| member.log().contains("rejected connection on peer"))
-    );
+    for member in &cluster.members {
+        let log = member.log();
+        assert_eq!(log.lines().find(|line| is_rejection_of_peer(line)), None, "{}", member.name);
+    }
+}
+
+/// Whether a log line says that a peer's handshake was wrong. etcd also calls it a rejection when
+/// it was so slow that the peer had hung up.
+fn is_rejection_of_peer(line: &str) -> bool {
+    let has_hung_up = line.contains("broken pipe") || line.contains("connection reset by peer");
+    line.contains("rejected connection on peer") && !has_hung_up
 }
 
 /// The others tell it, whichever program they run.
