@@ -198,9 +198,9 @@ fn split_note(result: &str) -> (&str, &str) {
     result.split_at(result.rfind(" (").unwrap_or(result.len()))
 }
 
-/// Shortens an event to about one line with this much room. The wrong event gets more.
+/// Shortens an event to about one line with this much room. The wrong event gets two lines.
 fn shorten(event: &mut Event, subjects: &BTreeSet<Subject>, room: usize) {
-    let room = if event.is_target { room * 3 / 2 } else { room };
+    let room = if event.is_target { room * 2 } else { room };
     if event.kind == Kind::Watch {
         // The revision that the violation names may be one of many in the response.
         let full = format!("delivers {}", event.full);

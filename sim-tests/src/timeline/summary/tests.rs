@@ -108,6 +108,19 @@ fn wrong_transaction_shows_the_operation_that_differs() {
 }
 
 #[test]
+fn wrong_call_of_ordinary_length_is_whole_beside_names_of_any_width() {
+    let request = r#"transaction: if value of lock != "held" then put lock=held; else nothing"#;
+    let result = "revision 537: then: done (entry 542, after 969 us)";
+    for width in 1..50 {
+        let mut call = event(30, Kind::Write, &[Subject::Call(7)], request);
+        (call.who, call.result) = ("m".repeat(width), result.to_owned());
+        let text = summary(vec![call], "linear", "operation 7 is wrong").to_string();
+        let unwrapped = Vec::from_iter(text.split_whitespace()).join(" ");
+        assert!(unwrapped.contains(&format!("{request} -> {result}")), "{text}");
+    }
+}
+
+#[test]
 fn a_violation_says_what_was_due() {
     let facts = compare("operation 7 (Put): response 0: revision is 5, should be 7", "linear");
     let expected = [("Expected", "revision is 7".into()), ("Instead", "revision is 5".into())];
