@@ -16,7 +16,9 @@
 //! `async` functions, too: the compiler drops a function with tokio's attribute from such a target.
 
 mod capture;
+mod filters;
 mod signals;
+mod tiers;
 
 use std::ffi::OsStr;
 use std::fmt::Display;
@@ -36,6 +38,7 @@ pub use capture::is_captured;
 #[doc(hidden)]
 pub use inventory::submit;
 pub use quorate_test_macros::test;
+pub use tiers::is_release_tier;
 
 /// A test that runs longer is named, so that one that hangs can be found.
 const SLOW: Duration = Duration::from_secs(60);
@@ -57,6 +60,8 @@ pub struct Test {
     pub path: &'static str,
     /// The reason in `#[ignore]`.
     pub ignored: Option<&'static str>,
+    /// The check in `#[release_tier]`, which the default run has in place of this test.
+    pub covered_by: Option<&'static str>,
     pub function: fn(),
 }
 
@@ -97,6 +102,8 @@ pub fn require_own_process_with(variables: &[(&str, &OsStr)]) {
     let mut command = Command::new(env::current_exe().expect("this program has a path"));
     // Idle workers of the harness would be ending while the test looks at its process.
     command.args(["--test-threads=1", "--exact", "--color=never", current_test()]);
+    // This test has been selected already, whatever its tier.
+    command.arg("--include-ignored");
     command.env(OWN_PROCESS, "1").envs(variables.iter().copied());
     let output = command.output().expect("this program can be started");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -152,7 +159,7 @@ pub fn run() -> ! {
     run_after(|_| ())
 }
 
-/// Like [`run`]. Before the first test, `build` gets the names of the selected ones, and compiles
+/// Like [`run`]. Before the first test, `build` gets the names of those that will run, and compiles
 /// the programs that they need. It is not called if no test can find a program.
 pub fn run_after(build: impl FnOnce(&[&str])) -> ! {
     let CommandLine { mut arguments, no_capture, filters } = CommandLine::parse();
@@ -160,43 +167,43 @@ pub fn run_after(build: impl FnOnce(&[&str])) -> ! {
     let threads = env::var("RUST_TEST_THREADS").ok().and_then(|text| text.parse().ok());
     let usual = thread::available_parallelism().map_or(1, usize::from) * TESTS_PER_PROCESSOR;
     arguments.test_threads = arguments.test_threads.or(threads).or(Some(usual));
-    let tests = inventory::iter::<Test>.into_iter();
-    let mut trials: Vec<Trial> = tests.map(|test| test.to_trial(&arguments)).collect();
-    trials.sort_by(|a, b| a.name().cmp(b.name()));
-    apply_filters(&mut arguments, filters, &trials);
+    let mut tests: Vec<&'static Test> = inventory::iter::<Test>.into_iter().collect();
+    tests.sort_by_key(|test| test.name());
+    tiers::check_covers(&tests).unwrap_or_else(|error| refuse(&error));
+    let trials: Vec<Trial> = tests.iter().map(|test| test.to_trial(&arguments)).collect();
+    filters::apply(&mut arguments, filters, &trials).unwrap_or_else(|error| refuse(&error));
     if !arguments.list && !are_programs_hidden() {
-        let selected = trials.iter().filter(|trial| !arguments.is_filtered_out(trial));
-        build(&selected.map(Trial::name).collect::<Vec<_>>());
+        let will_run = |(test, trial): &(&&Test, &Trial)| {
+            !arguments.is_filtered_out(trial) && test.reason_to_skip(&arguments).is_none()
+        };
+        let running = tests.iter().zip(&trials).filter(will_run);
+        build(&running.map(|(test, _)| test.name()).collect::<Vec<_>>());
     }
     signals::catch_ignored();
     capture::capture_panics();
     let conclusion = libtest_mimic::run(&arguments, trials);
-    print_slowest();
+    print_times();
     conclusion.exit()
 }
 
-/// Prints up to twenty tests that took more than a second, the slowest first.
-#[allow(clippy::print_stdout, reason = "a part of the report")]
-fn print_slowest() {
-    let mut times = TIMES.lock().unwrap_or_else(PoisonError::into_inner);
-    times.retain(|(time, _)| *time > Duration::from_secs(1));
-    times.sort_by(|a, b| b.cmp(a));
-    if !times.is_empty() {
-        std::println!("slowest tests:");
-    }
-    for (time, name) in times.iter().take(20) {
-        std::println!("{:7.1} s  {name}", time.as_secs_f64());
-    }
+/// Ends the process before any test has run, with the exit code of a failed test.
+fn refuse(error: &str) -> ! {
+    std::eprintln!("error: {error}");
+    std::process::exit(101)
 }
 
-/// libtest-mimic takes one filter only, so this lists the tests that match none as skipped.
-fn apply_filters(arguments: &mut Arguments, filters: Vec<String>, trials: &[Trial]) {
-    let with_filter = |filter| Arguments { filter: Some(filter), ..arguments.clone() };
-    let mut selections: Vec<Arguments> = filters.into_iter().map(with_filter).collect();
-    selections.push(arguments.clone());
-    let is_left_out = |trial: &&Trial| selections.iter().all(|it| it.is_filtered_out(trial));
-    arguments.skip = trials.iter().filter(is_left_out).map(|it| it.name().to_owned()).collect();
-    (arguments.filter, arguments.exact) = (None, true);
+/// Prints the time of each test that took more than a second, the slowest last.
+#[allow(clippy::print_stdout, reason = "a part of the report")]
+fn print_times() {
+    let mut times = TIMES.lock().unwrap_or_else(PoisonError::into_inner);
+    times.retain(|(time, _)| *time > Duration::from_secs(1));
+    times.sort();
+    if !times.is_empty() {
+        std::println!("tests that took more than a second:");
+    }
+    for (time, name) in times.iter() {
+        std::println!("{:7.1} s  {name}", time.as_secs_f64());
+    }
 }
 
 impl Test {
@@ -204,13 +211,22 @@ impl Test {
         self.path.split_once("::").map_or(self.path, |(_crate, name)| name)
     }
 
+    /// Says why the test is reported as ignored without being started, if it is.
+    fn reason_to_skip(&self, arguments: &Arguments) -> Option<String> {
+        if arguments.ignored || arguments.include_ignored {
+            return None;
+        }
+        self.ignored.map(str::to_owned).or_else(|| tiers::reason_to_skip(self))
+    }
+
     fn to_trial(&'static self, arguments: &Arguments) -> Trial {
         let runs_ignored = arguments.ignored || arguments.include_ignored;
+        let reason_to_skip = self.reason_to_skip(arguments);
         let captures = !arguments.nocapture;
         // libtest-mimic prints the reason only if a test is ignored while it runs.
-        let run = move || match self.ignored {
-            Some(reason) if !runs_ignored => Ok(Completion::ignored_with(reason)),
-            _ => self.run(captures),
+        let run = move || match reason_to_skip {
+            Some(reason) => Ok(Completion::ignored_with(reason)),
+            None => self.run(captures),
         };
         Trial::ignorable_test(self.name(), run)
             .with_ignored_flag(runs_ignored && self.ignored.is_some())

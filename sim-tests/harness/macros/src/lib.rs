@@ -2,9 +2,10 @@
 
 use proc_macro::TokenStream;
 use quote::quote;
-use syn::{ItemFn, parse_macro_input};
+use syn::{ItemFn, MetaNameValue, parse_macro_input};
 
-/// Registers a function as a test. `#[ignore = "reason"]` may follow.
+/// Registers a function as a test. `#[ignore = "reason"]` or
+/// `#[release_tier(covered_by = "other check")]` may follow.
 ///
 /// An `async` function runs on one thread, or on the runtime that the arguments describe, which are
 /// those of `#[tokio::main]`.
@@ -24,6 +25,14 @@ fn expand(arguments: TokenStream, mut function: ItemFn) -> syn::Result<TokenStre
         let reason = &attribute.meta.require_name_value()?.value;
         ignored = quote!(Some(#reason));
     }
+    let mut covered_by = quote!(None);
+    for attribute in function.attrs.extract_if(.., |it| it.path().is_ident("release_tier")) {
+        let MetaNameValue { path, value, .. } = attribute.parse_args()?;
+        if !path.is_ident("covered_by") {
+            return Err(syn::Error::new_spanned(path, "expected `covered_by`"));
+        }
+        covered_by = quote!(Some(#value));
+    }
     let runtime = function.sig.asyncness.map(|_| match arguments.is_empty() {
         true => quote!(flavor = "current_thread"),
         false => arguments.into(),
@@ -37,6 +46,7 @@ fn expand(arguments: TokenStream, mut function: ItemFn) -> syn::Result<TokenStre
             ::quorate_test_harness::Test {
                 path: concat!(module_path!(), "::", stringify!(#name)),
                 ignored: #ignored,
+                covered_by: #covered_by,
                 function: #name,
             }
         }

@@ -3,7 +3,8 @@
 //! ```text
 //! QUORATE_ACCEPT_SERVER=path   run this server instead of Quorate (a real etcd must pass as well)
 //! QUORATE_REQUIRE_CLIENTS=1    a test whose client program is missing fails, and is not ignored
-//! QUORATE_ACCEPT_QUICK=1       shorter runs
+//! QUORATE_RELEASE_TIER=1       all variants of tests, at their full length
+//! QUORATE_ACCEPT_QUICK=1       short runs, also in the release tier
 //! ```
 //!
 //! - All ports are below the range that the system uses for outgoing connections, so that no client
@@ -51,7 +52,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 pub(crate) use quorate_test_harness::DEADLINE;
-use quorate_test_harness::{ignore, look_for, missing};
+use quorate_test_harness::{ignore, is_release_tier, look_for, missing};
 pub(crate) use quorate_test_support::{pairs, pki};
 
 pub(crate) use self::cluster::{Cluster, Options};
@@ -79,9 +80,9 @@ pub(crate) fn is_quorate() -> bool {
     })
 }
 
-/// Whether runs should be short.
+/// Whether runs should be short: outside the release tier, or on request.
 pub(crate) fn is_quick() -> bool {
-    env::var_os("QUORATE_ACCEPT_QUICK").is_some_and(|value| value == "1")
+    !is_release_tier() || env::var_os("QUORATE_ACCEPT_QUICK").is_some_and(|value| value == "1")
 }
 
 /// Ignores the test if the server under test is not Quorate.
