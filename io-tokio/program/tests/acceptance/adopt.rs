@@ -133,6 +133,7 @@ fn entries_that_only_the_log_has_are_adopted() {
 }
 
 #[test]
+#[release_tier(covered_by = "adopt::entries_that_only_the_log_has_are_adopted")]
 fn three_member_cluster_is_adopted() {
     // No call is repeated, so a slow disk must not cause an election.
     let mut cluster = etcd_with(3, &["--election-timeout=3000"]);

@@ -216,6 +216,7 @@ fn cluster_that_began_empty_does_not_hide_the_lost_one() {
 }
 
 #[test]
+#[release_tier(covered_by = "core/src/backup/tests/choice.rs")]
 fn entries_that_a_cluster_has_lost_are_not_mixed_in() {
     let (_folder, backup) = Backup::temporary();
     let mut cluster = backup.start(1, &[]);
@@ -241,6 +242,7 @@ fn entries_that_a_cluster_has_lost_are_not_mixed_in() {
 }
 
 #[test]
+#[release_tier(covered_by = "backup::old_objects_expire_on_s3")]
 fn old_objects_expire_in_a_folder() {
     new_base_replaces_old_objects(&Backup::temporary().1);
 }

@@ -36,6 +36,7 @@ fn listed_machines_found_a_cluster_only_together() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/size.rs")]
 fn cluster_grows_and_shrinks_and_keeps_the_data_of_removed_members() {
     let mut machines = Machines::new(1, 5, &[]);
     machines.start(&[0]);
@@ -62,6 +63,7 @@ fn cluster_grows_and_shrinks_and_keeps_the_data_of_removed_members() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/steps.rs")]
 fn dead_voter_is_replaced_only_when_another_machine_is_ready() {
     let mut machines = Machines::new(3, 4, &["--replace-after=5s"]);
     machines.start(&[0, 1, 2]);
@@ -78,6 +80,7 @@ fn dead_voter_is_replaced_only_when_another_machine_is_ready() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join.rs")]
 fn empty_machines_never_outvote_the_last_one_with_data() {
     let mut machines = Machines::new(3, 3, &[]);
     machines.start(&[0, 1, 2]);
@@ -106,6 +109,7 @@ fn empty_machines_never_outvote_the_last_one_with_data() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/size.rs")]
 fn members_that_all_move_at_once_find_each_other() {
     let mut machines = Machines::new(3, 3, &[]);
     machines.start(&[0, 1, 2]);
@@ -124,6 +128,7 @@ fn members_that_all_move_at_once_find_each_other() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/steps.rs")]
 fn rolling_restart_turns_it_on_and_a_member_added_by_hand_stays() {
     let secret = Secret::new();
     let cluster = Cluster::start_with(3, &Options::with_flags(&[&secret.flag()]));
@@ -169,6 +174,7 @@ fn status_names_an_alarm() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/steps.rs")]
 fn nothing_changes_beside_etcd() {
     require_quorate();
     let mut cluster = Cluster::prepare(3, &Options::calm(&[]));

@@ -67,6 +67,9 @@ fn nothing_acknowledged_is_lost(mut cluster: Cluster, [a, b, c]: [usize; 3]) {
 }
 
 #[test]
+#[release_tier(
+    covered_by = "sim-tests/regressions/half_filled_voter_beside_an_emptied_one.schedule"
+)]
 fn wiped_member_with_state_new_loses_nothing() {
     let (cluster, members) = start_with_state("new");
     nothing_acknowledged_is_lost(cluster, members);
@@ -111,6 +114,7 @@ fn wiped_member_with_manifest_flags_loses_nothing() {
 
 /// While the other members have a leader, it recovers by itself.
 #[test]
+#[release_tier(covered_by = "core/tests/all/raft_lost_data.rs")]
 fn wiped_member_is_refilled_by_running_cluster() {
     for state in ["new", "existing"] {
         let (mut cluster, [a, b, c]) = start_with_state(state);
@@ -125,6 +129,7 @@ fn wiped_member_is_refilled_by_running_cluster() {
 
 /// One of two members needs the other one, which has all data.
 #[test]
+#[release_tier(covered_by = "core/tests/all/raft_lost_data.rs")]
 fn wiped_member_of_two_is_refilled_by_the_other() {
     let mut cluster = Cluster::start(2);
     let a = leader_of(&cluster);
@@ -136,6 +141,7 @@ fn wiped_member_of_two_is_refilled_by_the_other() {
 
 /// It must not count as a member that lost its data, because no leader could be elected without it.
 #[test]
+#[release_tier(covered_by = "core/tests/all/raft_lost_data.rs")]
 fn founding_member_that_starts_late_votes_at_once() {
     let mut cluster = Cluster::prepare(3, &Options::default());
     cluster.members[0].spawn();

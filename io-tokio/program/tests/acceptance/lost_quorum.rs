@@ -30,6 +30,7 @@ fn lose_quorum(cluster: &mut Cluster) {
 }
 
 #[test]
+#[release_tier(covered_by = "lost_quorum::entries_not_known_to_be_committed_are_kept")]
 fn remaining_member_continues_with_all_its_data() {
     let mut cluster = Cluster::start_with(3, &Options::calm(&[]));
     let ctl = Ctl::find(&cluster);

@@ -10,7 +10,8 @@ use crate::support::ctl::Ctl;
 use crate::support::files::copy_folder;
 use crate::support::offline::{Tool, ctl_all, text};
 use crate::support::{
-    Cluster, Member, Options, program, reference_etcd, require_quorate, wait_for, wait_for_some,
+    Cluster, Member, Options, is_quick, program, reference_etcd, require_quorate, wait_for,
+    wait_for_some,
 };
 
 const OTHER_HISTORY: &str = "has another history under cluster ID";
@@ -55,6 +56,9 @@ fn grown_cluster(server: PathBuf) -> (Cluster, Ctl) {
 }
 
 #[test]
+#[release_tier(
+    covered_by = "sim-tests/regressions/emptied_founder_gets_the_log_of_its_time_alone.schedule"
+)]
 fn wiped_members_of_a_grown_cluster_get_its_data() {
     let (mut cluster, ctl) = grown_cluster(program());
     for number in [0, 1] {
@@ -182,7 +186,8 @@ fn restored_member_keeps_its_data_beside_a_running_cluster() {
 #[test]
 fn new_and_restored_clusters_begin_with_both_programs() {
     let (etcd, etcdutl) = (reference_etcd::find(), Tool::etcdutl());
-    for (etcds, is_restored) in [(2, false), (2, true), (1, false)] {
+    let cases = [(2, true), (2, false), (1, false)];
+    for (etcds, is_restored) in cases.into_iter().take(if is_quick() { 1 } else { cases.len() }) {
         let (mut cluster, file) = cluster_to_restore();
         for number in 0..3 {
             let (utl, server) = match number < etcds {
@@ -202,6 +207,7 @@ fn new_and_restored_clusters_begin_with_both_programs() {
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/regressions/old_copy_ends_with_a_replaced_entry.schedule")]
 fn member_that_starts_from_an_old_copy_catches_up_under_the_same_leader() {
     require_quorate();
     let mut cluster = Cluster::start_steady(3, &[]);

@@ -37,6 +37,7 @@ fn run(plan: &Plan, etcd: &Path) {
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/src/oracle/history.rs")]
 fn random_actions_and_mistakes_lose_nothing() {
     require_quorate();
     let etcd = reference_etcd::find();
@@ -44,6 +45,7 @@ fn random_actions_and_mistakes_lose_nothing() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join.rs")]
 fn clusters_with_join_outlive_random_mistakes() {
     require_quorate();
     run_rounds(with_join::run);

@@ -110,6 +110,9 @@ fn members_are_replayed_after_kills_snapshots_and_expired_leases() {
 }
 
 #[test]
+#[release_tier(
+    covered_by = "recording::hashing_removes_earlier_parts_with_values_and_keeps_others"
+)]
 fn members_are_replayed_without_their_values() {
     replay_after_kills_snapshots_and_expired_leases(true);
 }
@@ -210,6 +213,9 @@ fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
 }
 
 #[test]
+#[release_tier(
+    covered_by = "recording::members_are_replayed_after_kills_snapshots_and_expired_leases"
+)]
 fn long_recording_is_replayed_from_any_checkpoint() {
     let mut cluster = start(1, &Options::steady(&["--record-max-bytes=268435456"]));
     let api = cluster.members[0].api();

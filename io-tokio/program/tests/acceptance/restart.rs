@@ -9,8 +9,8 @@ use rustix::process::Signal;
 use crate::support::api::leader_of;
 use crate::support::load::Load;
 use crate::support::{
-    Cluster, ELECTION_TIMEOUT, Member, Options, READY, Stopwatch, history, is_quorate, let_pass,
-    require_quorate, wait_for, wait_for_some, wal,
+    Cluster, ELECTION_TIMEOUT, Member, Options, READY, Stopwatch, history, is_quick, is_quorate,
+    let_pass, require_quorate, wait_for, wait_for_some, wal,
 };
 
 /// Numbers of acknowledged writes between kills; deliberately irregular.
@@ -118,6 +118,9 @@ fn member_that_waits_for_its_directory_exits_on_signal() {
 }
 
 #[test]
+#[release_tier(
+    covered_by = "join::leaderless::restarted_member_explains_itself_and_lets_calls_wait"
+)]
 fn clients_are_not_served_before_a_leader_is_known() {
     let mut cluster = Cluster::start(3);
     cluster.members.iter_mut().for_each(Member::kill);
@@ -152,7 +155,8 @@ fn leader_transfers_leadership_before_it_stops() {
 #[test]
 fn cluster_forms_after_its_first_write_was_torn() {
     require_quorate();
-    for (size, kept) in [(1, 1), (2, 1), (2, 2)] {
+    let cases = [(2, 1), (2, 2), (1, 1)];
+    for (size, kept) in cases.into_iter().take(if is_quick() { 1 } else { cases.len() }) {
         let mut cluster = Cluster::start(size);
         cluster.members.iter_mut().for_each(Member::kill);
         for member in &mut cluster.members {

@@ -71,6 +71,7 @@ fn uploads_have_a_checksum_and_ask_for_encryption() {
 }
 
 #[test]
+#[release_tier(covered_by = "backup::old_objects_expire_on_s3")]
 fn old_objects_expire_without_multi_object_delete() {
     let s3 = MockS3::start();
     super::new_base_replaces_old_objects(&Backup::at(s3.url("")));
@@ -139,6 +140,7 @@ fn member_follows_a_renewed_file_of_credentials() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/src/backup/store/page.rs")]
 fn foreign_keys_are_passed_over() {
     let (s3, backup) = filled();
     for key in ["p/", "p//a", "p/a//b", "p/../c", "p/./d", "p/e\u{1}&#x0;", "p/folder/"] {

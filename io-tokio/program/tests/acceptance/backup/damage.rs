@@ -80,6 +80,7 @@ fn checksum_finds_each_damage() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/src/backup/envelope.rs")]
 fn key_finds_each_damage() {
     let key = tempfile::NamedTempFile::new().unwrap();
     fs::write(&key, [7; 32]).unwrap();
@@ -87,6 +88,7 @@ fn key_finds_each_damage() {
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/src/oracle/backup/mod.rs")]
 fn leader_closes_the_gap_of_a_lost_object() {
     let (folder, backup) = Backup::temporary();
     let cluster = backup.start(1, &["--backup-retention=20s"]);
@@ -99,6 +101,7 @@ fn leader_closes_the_gap_of_a_lost_object() {
 }
 
 #[test]
+#[release_tier(covered_by = "core/src/backup/tests/heartbeats.rs")]
 fn lost_segment_is_still_reported_after_a_restart() {
     let (folder, backup) = Backup::temporary();
     let mut cluster = backup.start(1, &[]);

@@ -189,6 +189,7 @@ fn folder_has_every_revision_despite_failures() {
 }
 
 #[test]
+#[release_tier(covered_by = "backup::failures::folder_has_every_revision_despite_failures")]
 fn s3_has_every_revision_despite_failures() {
     let (s3, key) = (S3::start(), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&key, [7; 32]).unwrap();
@@ -206,6 +207,7 @@ fn s3_has_every_revision_despite_failures() {
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/src/oracle/backup/mod.rs")]
 fn folder_is_restored_after_the_loss_of_all_disks() {
     loss_of_all_disks_costs_only_the_last_writes(&Backup::temporary().1);
 }

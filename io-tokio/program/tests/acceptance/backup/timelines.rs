@@ -49,6 +49,7 @@ fn staging_copy_is_not_taken_for_production() {
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/regressions/planted/backup-copy-succeeds.schedule")]
 fn each_copy_of_a_directory_writes_a_timeline_of_its_own() {
     for how in ["--force-new-cluster", "recover", "unchanged"] {
         let (_folder, backup) = Backup::temporary();
@@ -74,6 +75,7 @@ fn each_copy_of_a_directory_writes_a_timeline_of_its_own() {
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/regressions/recovery_equals_the_history_it_left.schedule")]
 fn recovered_member_succeeds_its_lost_cluster() {
     let (_folder, backup) = Backup::temporary();
     let mut cluster = backup.start(1, &[]);
@@ -100,6 +102,7 @@ fn recovered_member_succeeds_its_lost_cluster() {
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/src/oracle/backup/forks.rs")]
 fn revisions_never_repeat_although_restored_clusters_write_no_backup() {
     let (folder, backup) = Backup::temporary();
     let mut served = {
@@ -118,6 +121,7 @@ fn revisions_never_repeat_although_restored_clusters_write_no_backup() {
 }
 
 #[test]
+#[release_tier(covered_by = "core/src/backup/tests/choice.rs")]
 fn leader_warns_if_its_predecessor_had_another_folder_or_key() {
     let dir = tempfile::tempdir().unwrap();
     let key = dir.path().join("key");

@@ -44,6 +44,7 @@ fn refuse_uploads(s3: &MockS3) {
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/src/oracle/backup/times.rs")]
 fn idle_cluster_is_told_from_a_stopped_backup() {
     let s3 = MockS3::start();
     let backup = Backup::at(s3.url(""));
@@ -121,6 +122,7 @@ fn set_clock_error(link: &Path, seconds: i64) {
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/regressions/planted/backup-clock-jump-unseen.schedule")]
 fn times_that_a_clock_has_skipped_or_repeated_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let [source, library, error] = ["clock.c", "clock.so", "error"].map(|it| dir.path().join(it));

@@ -5,7 +5,7 @@ use std::fs;
 use super::damage::objects;
 use super::mock_s3::MockS3;
 use super::{Backup, quorate};
-use crate::support::{Cluster, wait_for};
+use crate::support::{Cluster, is_quick, wait_for};
 
 fn ask_for_base(cluster: &Cluster, more: &[&str]) -> Result<String, String> {
     quorate(&[&["backup", "base", "--endpoints", &cluster.endpoints()], more].concat())
@@ -44,12 +44,14 @@ fn merged_segments_keep_every_revision() {
         parts.iter().any(|it| it.to_str().unwrap().contains(&name) && !it.exists())
     };
     wait_for("its parts to go", || is_gone(revisions[1]) && is_gone(revisions[2]));
-    for (revision, value) in revisions.into_iter().zip(values) {
+    let restores = if is_quick() { 2 } else { values.len() };
+    for (revision, value) in revisions.into_iter().zip(values).take(restores) {
         assert_eq!(backup.restored(&[&format!("--rev={revision}")]).unwrap(), format!("a={value}"));
     }
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/regressions/planted/backup-full-keeps-expired.schedule")]
 fn expired_objects_are_deleted_while_uploads_fail() {
     let s3 = MockS3::start();
     let backup = Backup::at(s3.url(""));

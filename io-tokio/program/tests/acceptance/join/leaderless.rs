@@ -29,6 +29,9 @@ fn fingerprint(secret: &Secret) -> String {
 }
 
 #[test]
+#[release_tier(
+    covered_by = "join::leaderless::restarted_member_explains_itself_and_lets_calls_wait"
+)]
 fn machine_explains_itself_before_a_first_start_without_warnings() {
     let (mut machines, curl) = (Machines::new(3, 3, &[]), find_client("curl"));
     let (metrics, absent) = (free_addr(), machines[2].peer_url());

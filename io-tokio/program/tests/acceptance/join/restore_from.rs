@@ -11,8 +11,7 @@ use crate::support::files::{files, tree};
 use crate::support::machines::Machines;
 use crate::support::offline::{outcome, text};
 use crate::support::{
-    Cluster, Member, Options, READY, let_pass, program, require_long_run, require_quorate,
-    wait_for, wait_for_some,
+    Cluster, Member, Options, READY, let_pass, program, require_quorate, wait_for, wait_for_some,
 };
 
 const NEW_BASE: &str = "the backup has a new base";
@@ -88,8 +87,8 @@ fn has_staged_data(member: &Member) -> bool {
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/bad_days.rs")]
 fn cluster_returns_with_its_newest_state_after_each_total_loss() {
-    require_long_run();
     let (backup, _) = original(&[]);
     let mut machines = restoring(3, backup.path());
     back_up_to(&mut machines, backup.path());
@@ -136,8 +135,8 @@ fn interrupted_restore_is_repeated_and_a_complete_one_is_not() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/bad_days.rs")]
 fn machine_waits_until_the_backup_and_its_key_are_there() {
-    require_long_run();
     let folder = tempfile::tempdir().unwrap();
     let [key, place] = ["key", "backup"].map(|name| folder.path().join(name));
     fs::write(&key, [1; 32]).unwrap();
@@ -155,6 +154,7 @@ fn machine_waits_until_the_backup_and_its_key_are_there() {
 }
 
 #[test]
+#[release_tier(covered_by = "core/src/backup/tests/unattended.rs")]
 fn writes_are_given_up_only_on_request() {
     let (backup, mut cluster) = original(&[]);
     let revision = cluster.members[0].api().put("key", b"damaged".into()).unwrap();
@@ -196,8 +196,8 @@ fn timeline_without_a_base_is_neither_sound_nor_recommended() {
 }
 
 #[test]
+#[release_tier(covered_by = "core/src/backup/tests/unattended.rs")]
 fn older_location_is_not_restored_over_the_own_backup() {
-    require_long_run();
     let (old, _) = original(&[]);
     let own = tempfile::tempdir().unwrap();
     let mut machines = restoring(1, old.path());
@@ -213,8 +213,8 @@ fn older_location_is_not_restored_over_the_own_backup() {
 }
 
 #[test]
+#[release_tier(covered_by = "core/src/backup/tests/unattended.rs")]
 fn cluster_that_runs_elsewhere_is_restored_only_after_its_end() {
-    require_long_run();
     let (backup, mut cluster) = original(&[]);
     let mut machines = restoring(1, backup.path());
     machines[0].replace_flag("backup-url", &url(backup.path()));
@@ -227,8 +227,8 @@ fn cluster_that_runs_elsewhere_is_restored_only_after_its_end() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join.rs")]
 fn staged_data_is_discarded_when_a_machine_with_data_returns() {
-    require_long_run();
     let (backup, _) = original(&[]);
     let mut machines = restoring(2, backup.path());
     machines.cluster.members.sort_by_key(|member| member.peer);
@@ -285,8 +285,8 @@ fn each_restore_begins_at_a_later_revision_wherever_it_backs_up() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/statuses.rs")]
 fn survivor_that_is_older_than_the_backup_is_recovered_only_by_force() {
-    require_long_run();
     let (backup, mut machines) = (tempfile::tempdir().unwrap(), Machines::new(3, 3, &[]));
     back_up_to(&mut machines, backup.path());
     machines.start(&[0, 1, 2]);

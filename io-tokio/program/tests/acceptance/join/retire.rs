@@ -2,15 +2,15 @@
 
 use std::process::Command;
 
+use crate::support::Stopwatch;
 use crate::support::api::Api;
 use crate::support::machines::Machines;
 use crate::support::round::{assert_steps_with, go_client};
-use crate::support::{Stopwatch, require_long_run};
 
 /// etcd's client writes and reads back throughout, and ends the test at its first failed call.
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/steps.rs")]
 fn all_machines_are_retired_for_new_ones_and_no_call_fails() {
-    require_long_run();
     let mut client = Command::new(go_client());
     let mut machines = Machines::new(3, 6, &[]);
     machines.start(&[0, 1, 2]);
@@ -38,8 +38,8 @@ fn all_machines_are_retired_for_new_ones_and_no_call_fails() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/steps.rs")]
 fn retired_machine_needs_a_spare_and_stays_out_until_it_is_readmitted() {
-    require_long_run();
     let mut machines = Machines::new(1, 2, &[]);
     machines.start(&[0]);
     machines.wait_for_voters(&[0]);

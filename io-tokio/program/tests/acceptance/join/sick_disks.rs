@@ -9,7 +9,7 @@ use crate::support::files::{MIB, SmallDisk};
 use crate::support::load::Load;
 use crate::support::machines::Machines;
 use crate::support::offline::ctl;
-use crate::support::{require_long_run, wait_for};
+use crate::support::wait_for;
 
 /// The machine whose disk fails, and the voters after its replacement.
 const SICK: usize = 2;
@@ -99,38 +99,38 @@ fn follower_with_full_disk_is_replaced() {
 }
 
 #[test]
+#[release_tier(covered_by = "join::sick_disks::follower_with_full_disk_is_replaced")]
 fn leader_with_full_disk_is_replaced() {
-    require_long_run();
     full_disk(Role::Leader);
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/steps.rs")]
 fn follower_with_hung_disk_is_replaced() {
-    require_long_run();
     hung_disk(Role::Follower);
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/steps.rs")]
 fn leader_with_hung_disk_is_replaced() {
-    require_long_run();
     hung_disk(Role::Leader);
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/steps.rs")]
 fn follower_with_unreadable_disk_is_replaced() {
-    require_long_run();
     unreadable_disk(Role::Follower);
 }
 
 #[test]
+#[release_tier(covered_by = "io-sim/src/world/join/steps.rs")]
 fn leader_with_unreadable_disk_is_replaced() {
-    require_long_run();
     unreadable_disk(Role::Leader);
 }
 
 #[test]
+#[release_tier(covered_by = "core/tests/all/state_cluster/corruption.rs")]
 fn leader_with_unreadable_block_is_repaired() {
-    require_long_run();
     let mut machines = Machines::new(3, 4, &["--corrupt-check-time=1s"]);
     bad_blocks::prepare(&mut machines.cluster);
     let load = start(&mut machines, Role::Leader);
