@@ -109,6 +109,7 @@ fn reports_match_what_quorate_did() {
 }
 
 #[test]
+#[release_tier(covered_by = "bench::reports_match_what_quorate_did")]
 fn reports_match_what_etcd_did() {
     let etcd = support::reference_etcd::find();
     do_everything(&Benchmark::start(Some(&etcd)));
@@ -166,6 +167,7 @@ const KUBERNETES: [&str; 5] =
     ["kubernetes", "--nodes=300", "--pods-per-node=1", "--duration=5s", "--compact-interval=1s"];
 
 #[test]
+#[release_tier(covered_by = "io-tokio/tools/src/bench/kubernetes/acknowledged.rs")]
 fn kubernetes_load_notices_a_lost_write() {
     let served = Benchmark::start(None);
     let running = served.spawn(&KUBERNETES);
@@ -178,6 +180,7 @@ fn kubernetes_load_notices_a_lost_write() {
 }
 
 #[test]
+#[release_tier(covered_by = "bench::tls_and_password_flags_work_as_in_ctl")]
 fn load_logs_in_before_its_first_call() {
     let served = Benchmark::start(None);
     support::offline::ctl_all(&served.cluster.endpoints(), &["user add root:pw", "auth enable"]);
@@ -186,6 +189,7 @@ fn load_logs_in_before_its_first_call() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/src/disk/store/tests/segments.rs")]
 fn pods_take_a_fraction_of_their_size_on_disk() {
     support::require_quorate();
     let served = Benchmark::start(None);
@@ -286,7 +290,8 @@ fn invalid_options_are_refused_before_any_request() {
 #[test]
 fn unreachable_server_is_an_error() {
     let nobody = free_addr().to_string();
-    for command in ["put", "watch", "watch-get", "lease-keepalive"] {
+    let count = if support::is_quick() { 1 } else { usize::MAX };
+    for command in ["put", "watch", "watch-get", "lease-keepalive"].into_iter().take(count) {
         let (code, said) = run_failing(&[command, "--endpoints", &nobody]);
         assert_eq!(code, 2, "{said}");
         let expected = format!("Error: {nobody}: connection error:");
@@ -354,6 +359,7 @@ fn failover_leaves_nothing_after_any_signal_that_asks_it_to_end() {
 }
 
 #[test]
+#[release_tier(covered_by = "bench::failover_leaves_nothing_after_any_signal_that_asks_it_to_end")]
 fn failover_has_its_own_members_and_leaves_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let json = folder.path().join("report.json");

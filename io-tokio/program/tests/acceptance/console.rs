@@ -187,6 +187,7 @@ fn see_overview(browser: &mut Browser, cluster: &mut Cluster) {
 }
 
 #[test]
+#[release_tier(covered_by = "console::login_is_required_and_limits_keys_to_the_users_prefix")]
 fn etcd_leader_is_shown_with_its_program_and_version() {
     let mut browser = Browser::start();
     // etcd must stay the leader.
@@ -264,6 +265,7 @@ fn see_detail_below_lease(browser: &mut Browser) {
 }
 
 #[test]
+#[release_tier(covered_by = "console::login_is_required_and_limits_keys_to_the_users_prefix")]
 fn views_show_members_keys_history_leases_watches_and_alarms() {
     let mut browser = Browser::start();
     let (mut cluster, consoles) = start(3);

@@ -235,19 +235,20 @@ fn output_equals_etcdctl() {
 }
 
 #[test]
+#[release_tier(covered_by = "ctl::output_equals_etcdctl")]
 fn output_equals_etcdctl_with_tls_and_users() {
-    support::require_long_run();
     compare(None, Side::secured);
 }
 
 #[test]
+#[release_tier(covered_by = "ctl::output_equals_etcdctl")]
 fn output_equals_etcdctl_against_etcd() {
     compare(Some(&reference_etcd::find()), Side::new);
 }
 
 #[test]
+#[release_tier(covered_by = "ctl::output_equals_etcdctl")]
 fn output_equals_etcdctl_against_etcd_with_tls_and_users() {
-    support::require_long_run();
     compare(Some(&reference_etcd::find()), Side::secured);
 }
 
@@ -284,6 +285,7 @@ fn watch_prints_events_and_runs_commands() {
 }
 
 #[test]
+#[release_tier(covered_by = "lasting_tools::ctl_outlives_a_restart_that_loses_its_token")]
 fn watch_resumes_after_member_restart() {
     assert_same_output(1, |side| {
         let watch = side.follow(&["watch", "a"]);
@@ -372,6 +374,7 @@ fn election_is_won_observed_and_resigned() {
 }
 
 #[test]
+#[release_tier(covered_by = "guides::manual_cluster")]
 fn three_members_are_queried_and_leader_is_moved() {
     assert_same_output(3, |side| {
         let endpoints = side.cluster.endpoints();
@@ -500,8 +503,8 @@ fn rejected_certificates_are_reported() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/tools/src/ctl/check.rs")]
 fn check_perf_reports_and_removes_its_keys() {
-    support::require_long_run();
     let side = Side::new(None, 1, None);
     // Whether a busy machine is fast enough does not matter here.
     let output =
@@ -514,6 +517,7 @@ fn check_perf_reports_and_removes_its_keys() {
 }
 
 #[test]
+#[release_tier(covered_by = "usage_commands::top_shows_a_full_store_and_a_larger_quota_ends_it")]
 fn top_prints_a_single_view() {
     let side = Side::secured(None, 3, None);
     // A view leaves out the members that are slow to answer.

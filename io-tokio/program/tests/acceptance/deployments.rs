@@ -143,6 +143,7 @@ fn kubeadms_pod_starts_restarts_and_joins_again() {
 /// The variables of kubespray's `etcd.env`. It makes the file again with `existing` once the
 /// cluster is healthy.
 #[test]
+#[release_tier(covered_by = "deployments::bitnamis_container_starts_restarts_and_joins_again")]
 fn kubesprays_service_starts_restarts_and_joins_again() {
     let pki = Pki::new();
     let flags = [

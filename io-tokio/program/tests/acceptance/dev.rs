@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::support::following::Following;
 use crate::support::wire::Exchange;
-use crate::support::{number_from, wait_for};
+use crate::support::{is_quick, number_from, wait_for};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
@@ -61,7 +61,8 @@ fn text(bytes: &[u8]) -> &str {
 
 #[test]
 fn clusters_at_once_have_their_own_ports_and_leave_nothing() {
-    let (sandbox, count) = (Sandbox::new(), number_from("QUORATE_DEV_CLUSTERS", 8));
+    let count = number_from("QUORATE_DEV_CLUSTERS", if is_quick() { 2 } else { 8 });
+    let sandbox = Sandbox::new();
     // Each waits for a line, so that all run at the same time.
     let script =
         "quorate ctl member list --command-timeout=3m && echo $ETCDCTL_ENDPOINTS && read _";

@@ -78,6 +78,7 @@ fn token_without_size_is_refused() {
 }
 
 #[test]
+#[release_tier(covered_by = "discovery::members_discover_each_other_and_extra_ones_are_refused")]
 fn discovery_works_with_tls_and_password() {
     let pki = Pki::new();
     let service = Cluster::start_with(1, &pki.options().and(&["--bcrypt-cost=4"]));

@@ -20,7 +20,11 @@ macro_rules! on_one_and_three {
             $(#[test] fn $behaviour() { super::with_cluster(1, super::$behaviour); })+
         }
         mod three {
-            $(#[test] fn $behaviour() { super::with_cluster(3, super::$behaviour); })+
+            $(
+                #[test]
+                #[release_tier(covered_by = concat!("etcdctl::one::", stringify!($behaviour)))]
+                fn $behaviour() { super::with_cluster(3, super::$behaviour); }
+            )+
         }
     };
 }
@@ -39,7 +43,6 @@ on_one_and_three!(
     watch_sees_past_and_new_events,
     interactive_watch_can_be_cancelled,
     lease_is_kept_alive_and_revoked,
-    lease_expires,
     members_report_their_status,
     known_histories_have_known_hashes,
 );
@@ -370,6 +373,18 @@ fn lease_is_kept_alive_and_revoked(ctl: &Ctl, _: &Cluster) {
     assert_eq!(kept, format!("Error: {gone}"));
     let expired = format!("lease {lease} already expired\n");
     assert_eq!(ctl.run(&["lease", "timetolive", &lease]), expired);
+}
+
+#[test]
+#[release_tier(covered_by = "sim-tests/src/oracle/lease.rs")]
+fn lease_expires_on_one_member() {
+    with_cluster(1, lease_expires);
+}
+
+#[test]
+#[release_tier(covered_by = "sim-tests/src/oracle/lease.rs")]
+fn lease_expires_on_three_members() {
+    with_cluster(3, lease_expires);
 }
 
 fn lease_expires(ctl: &Ctl, _: &Cluster) {

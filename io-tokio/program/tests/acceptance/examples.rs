@@ -356,6 +356,7 @@ fn health_monitoring(fixture: &Fixture) {
 }
 
 #[test]
+#[release_tier(covered_by = "examples::examples_behave_as_documented")]
 fn watching_examples_survive_member_restart() {
     let mut fixture = Fixture::new();
     let (file, position) = (fixture.path("reader.conf"), fixture.path("position"));

@@ -39,6 +39,7 @@ impl Relay {
 }
 
 #[test]
+#[release_tier(covered_by = "gateway_command::member_list_is_followed_and_outlives_a_restart")]
 fn connections_are_forwarded_to_reachable_members() {
     let pki = Pki::new();
     let mut cluster = Cluster::start_with(3, &pki.options());

@@ -35,6 +35,7 @@ fn packages_above_the_kv_api_work() {
 }
 
 #[test]
+#[release_tier(covered_by = "proxy::bursts_of_one_client_end_no_stream_of_another")]
 fn bursts_of_calls_end_no_stream() {
     assert_round(1, &BURSTS);
 }

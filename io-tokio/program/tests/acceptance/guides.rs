@@ -27,10 +27,14 @@ const FOLLOWER_ID: &str =
 
 /// Declares a test for each page, and the list of all.
 macro_rules! pages {
-    ($($test:ident $page:literal $body:block)*) => {
+    ($(
+        $(#[release_tier(covered_by = $cover:literal)])?
+        $test:ident $page:literal $body:block
+    )*) => {
         const PAGES: &[&str] = &[$($page),*];
         $(
             #[test]
+            $(#[release_tier(covered_by = $cover)])?
             fn $test() {
                 follow($page, &$body);
             }
@@ -149,6 +153,7 @@ pages! {
             .checked_by(include_str!("guides/given/migration_after.md"))
     }
     register "docs/register.md" { Setup::default().given(include_str!("guides/given/member.md")) }
+    #[release_tier(covered_by = "bench::reports_match_what_quorate_did")]
     bench "docs/bench.md" {
         Setup::default().given(include_str!("guides/given/member.md"))
     }

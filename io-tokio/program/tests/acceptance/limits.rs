@@ -172,6 +172,7 @@ async fn most_resident<T>(member: &Member, work: impl Future<Output = T>) -> (u6
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
+#[release_tier(covered_by = "io-tokio/src/memory.rs")]
 async fn memory_is_limited_by_flag() {
     const LIMIT: u64 = 512 << 20;
     require_quorate();

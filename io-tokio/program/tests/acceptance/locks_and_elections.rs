@@ -230,6 +230,7 @@ async fn lock_is_exclusive_and_granted_in_order() {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
+#[release_tier(covered_by = "sim-tests/src/oracle/locks.rs")]
 async fn lock_is_exclusive_across_three_members() {
     contend(&Cluster::start_steady(3, &[])).await;
 }
@@ -287,6 +288,9 @@ async fn lock_without_lease_gets_one() {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
+#[release_tier(
+    covered_by = "core/tests/scripts/concurrency/a_lease_that_ends_hands_the_lock_on.txt"
+)]
 async fn expired_lease_passes_lock_on() {
     const TTL: u64 = 5;
     let cluster = Cluster::start_with(3, &Options::calm(&[]));
@@ -344,6 +348,7 @@ async fn cancelled_waiter_leaves_no_key() {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
+#[release_tier(covered_by = "sim-tests/src/oracle/locks.rs")]
 async fn waiter_survives_death_of_leader() {
     let mut cluster = Cluster::start_with(3, &Options::calm(&[]));
     let leader = tokio::task::block_in_place(|| leader_of(&cluster));
@@ -432,6 +437,7 @@ async fn candidate_whose_lease_ended_never_leads() {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
+#[release_tier(covered_by = "sim-tests/src/oracle/locks.rs")]
 async fn observer_sees_every_leader() {
     let mut cluster = Cluster::start_with(3, &Options::calm(&[]));
     let leading = tokio::task::block_in_place(|| leader_of(&cluster));

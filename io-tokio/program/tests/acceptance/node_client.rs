@@ -17,6 +17,7 @@ fn assert_round(size: usize, steps: &[&str]) {
 }
 
 #[test]
+#[release_tier(covered_by = "node_client::locks_elections_and_stm_work")]
 fn basic_calls_work() {
     assert_round(1, &["keys", "transactions", "watches", "leases"]);
 }
@@ -27,6 +28,7 @@ fn locks_elections_and_stm_work() {
 }
 
 #[test]
+#[release_tier(covered_by = "go_client::watch_survives_death_of_its_member")]
 fn watch_survives_death_of_its_member() {
     assert_round(3, &["a_watch_outlives_its_member"]);
 }

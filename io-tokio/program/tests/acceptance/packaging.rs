@@ -263,6 +263,7 @@ fn units_of_the_tools_have_a_group_for_their_keys() {
 
 /// Runs a thousandth of the workload for profile-guided optimization.
 #[test]
+#[release_tier(covered_by = "bench::reports_match_what_quorate_did")]
 fn pgo_workload_runs() {
     // These ports are below those of `free_addr`.
     let port = 10_000 + std::process::id() % 190 * 10;
@@ -275,6 +276,7 @@ fn pgo_workload_runs() {
 
 /// Builds the package, and checks its contents.
 #[test]
+#[release_tier(covered_by = "guides::debian")]
 fn debian_package_has_programs_manual_and_monitoring_files() {
     find_client("dpkg-deb");
     find_at(packaging().join("../../target/mdbook/bin/mdbook"), "no mdbook: run .ci/clients");

@@ -106,6 +106,7 @@ fn bursts_of_one_client_end_no_stream_of_another() {
 }
 
 #[test]
+#[release_tier(covered_by = "lasting_tools::ctl_and_proxy_leave_a_frozen_member")]
 fn next_member_is_used_when_one_is_down() {
     let mut cluster = Cluster::start(3);
     let ctl = Ctl::find(&cluster);
@@ -257,6 +258,7 @@ fn usage_is_forwarded_only_without_a_namespace() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/tools/src/proxy/namespace/tests.rs")]
 fn namespace_behaves_as_in_etcds_proxy() {
     let etcd = reference_etcd::find();
     let (ours, theirs) = (outputs_through(None), outputs_through(Some(&etcd)));

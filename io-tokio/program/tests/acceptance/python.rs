@@ -26,6 +26,7 @@ fn etcd3_basic_calls_work() {
 }
 
 #[test]
+#[release_tier(covered_by = "go_client::watch_survives_death_of_its_member")]
 fn etcd3_watch_survives_death_of_its_member() {
     assert_round("etcd3", 3, &["a_watch_outlives_its_member"]);
 }
@@ -37,6 +38,7 @@ fn aetcd_basic_calls_work() {
 }
 
 #[test]
+#[release_tier(covered_by = "go_client::watch_survives_death_of_its_member")]
 fn aetcd_watch_survives_death_of_its_member() {
     assert_round("aetcd", 3, &["a_watch_outlives_its_member"]);
 }
@@ -53,6 +55,7 @@ fn etcd3gw_server_side_locks_and_elections_work() {
 }
 
 #[test]
+#[release_tier(covered_by = "go_client::watch_survives_death_of_its_member")]
 fn etcd3gw_watch_survives_death_of_its_member() {
     assert_round("etcd3gw", 3, &["a_watch_outlives_its_member"]);
 }
@@ -64,6 +67,7 @@ fn patroni_nodes_agree_on_a_leader() {
 }
 
 #[test]
+#[release_tier(covered_by = "python::patroni_nodes_agree_on_a_leader")]
 fn patroni_leader_stays_while_a_member_is_down() {
     assert_round("patroni", 3, &["who_leads_stays_while_a_member_is_dead"]);
 }

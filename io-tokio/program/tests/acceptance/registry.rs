@@ -29,7 +29,9 @@ use crate::support::background::repeat_during;
 use crate::support::ctl::long_timeouts;
 use crate::support::following::Following;
 use crate::support::wire::get;
-use crate::support::{Cluster, DEADLINE, assert_eventually, free_addr, reference_etcd, wait_for};
+use crate::support::{
+    Cluster, DEADLINE, Options, assert_eventually, free_addr, is_quick, reference_etcd, wait_for,
+};
 
 const WEB: &str = "web.example.test";
 /// The tools give a login only two seconds.
@@ -130,6 +132,14 @@ fn key(path: &str) -> String {
 /// One member of etcd, and one of Quorate.
 fn both() -> [Cluster; 2] {
     reference_etcd::start_both(&reference_etcd::find(), &[CHEAP_PASSWORDS.into()])
+}
+
+/// Like `both`, for tests that wait long: short runs leave etcd out.
+fn both_in_long_runs() -> Vec<Cluster> {
+    match is_quick() {
+        true => vec![Cluster::start_with(1, &Options::with_flags(&[CHEAP_PASSWORDS]))],
+        false => both().into(),
+    }
 }
 
 struct Discover {

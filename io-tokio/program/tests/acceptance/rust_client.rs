@@ -25,6 +25,7 @@ fn locks_and_elections_work() {
 }
 
 #[test]
+#[release_tier(covered_by = "go_client::watch_survives_death_of_its_member")]
 fn watch_survives_death_of_its_member() {
     assert_round(3, &["a_watch_outlives_its_member"]);
 }

@@ -35,6 +35,7 @@ fn nobody(pki: &Pki) -> Issued {
 }
 
 #[test]
+#[release_tier(covered_by = "secured_cluster::go_client_is_served")]
 fn old_and_new_etcdctl_are_served() {
     let pki = Pki::new();
     let cluster = start(&pki);
@@ -83,6 +84,7 @@ fn go_client_is_served() {
 /// Uses a certificate: with a password, this client requests a token whenever it resumes a watch,
 /// and gives up if there is no leader yet.
 #[test]
+#[release_tier(covered_by = "go_client::watch_survives_death_of_its_member")]
 fn go_client_watch_survives_death_of_its_member() {
     let client = go_client();
     let pki = Pki::new();
@@ -92,24 +94,28 @@ fn go_client_watch_survives_death_of_its_member() {
 }
 
 #[test]
+#[release_tier(covered_by = "secured_cluster::go_client_is_served")]
 fn rust_client_is_served() {
     let steps = ["puts_and_gets", "transactions", "watches", "leases", "locks", "elections"];
     assert_round(Command::new(rust_client()), &steps);
 }
 
 #[test]
+#[release_tier(covered_by = "secured_cluster::go_client_is_served")]
 fn node_client_is_served() {
     let steps = ["keys", "transactions", "watches", "leases", "locks", "elections"];
     assert_round(node_client(), &steps);
 }
 
 #[test]
+#[release_tier(covered_by = "secured_cluster::go_client_is_served")]
 fn etcd3_for_python_is_served() {
     let steps = ["put_and_get", "prefixes", "deletes", "transactions", "watches", "leases"];
     assert_round(python_client("etcd3"), &steps);
 }
 
 #[test]
+#[release_tier(covered_by = "python::etcd3gw_basic_calls_work")]
 fn etcd3gw_for_python_is_served() {
     let steps = ["keys", "transactions", "watches", "leases", "locks", "elections"];
     assert_round(python_client("etcd3gw"), &steps);

@@ -37,6 +37,7 @@ fn wait_for_keys(browser: &mut Browser, count: usize) {
 }
 
 #[test]
+#[release_tier(covered_by = "console::login_is_required_and_limits_keys_to_the_users_prefix")]
 fn large_and_unusual_key_spaces_are_browsed_in_bounded_steps() {
     let mut browser = Browser::start();
     let (cluster, consoles) = start(1);

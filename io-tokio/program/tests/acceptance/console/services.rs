@@ -118,6 +118,7 @@ fn instances_and_bad_values_are_shown_as_text() {
 }
 
 #[test]
+#[release_tier(covered_by = "console::services::instances_and_bad_values_are_shown_as_text")]
 fn keys_of_maintenance_match_addresses_and_hosts() {
     let mut browser = Browser::start();
     let (cluster, consoles) = start(1);
@@ -153,6 +154,9 @@ fn keys_of_maintenance_match_addresses_and_hosts() {
 }
 
 #[test]
+#[release_tier(
+    covered_by = "console::services::list_of_discover_is_only_for_root_and_others_see_their_keys"
+)]
 fn list_of_discover_is_shown_with_states_filtered_and_bounded() {
     let (mut browser, discover) = (Browser::start(), MockDiscover::start());
     let (_cluster, console) = start_asking(discover.address);
@@ -191,6 +195,9 @@ fn list_of_discover_is_shown_with_states_filtered_and_bounded() {
 }
 
 #[test]
+#[release_tier(
+    covered_by = "console::services::list_of_discover_is_only_for_root_and_others_see_their_keys"
+)]
 fn real_discover_shows_other_formats_and_its_absence() {
     let (mut browser, http) = (Browser::start(), free_addr());
     let (cluster, console) = start_asking(http);

@@ -52,6 +52,7 @@ fn open_view(browser: &mut Browser, view: &str) {
 }
 
 #[test]
+#[release_tier(covered_by = "console::login_is_required_and_limits_keys_to_the_users_prefix")]
 fn views_name_the_prefix_and_the_client_that_fill_the_store() {
     let mut browser = Browser::start();
     let (cluster, consoles) = start(1);

@@ -97,6 +97,7 @@ fn build_follows_the_commit_of_a_clone_or_worktree() {
 }
 
 #[test]
+#[release_tier(covered_by = "packaging::commit::build_follows_the_commit_of_a_clone_or_worktree")]
 fn installed_and_packaged_sources_keep_their_commit() {
     let (dir, root) = repository();
     let first = commit(&root);
@@ -113,6 +114,7 @@ fn installed_and_packaged_sources_keep_their_commit() {
 }
 
 #[test]
+#[release_tier(covered_by = "packaging::commit::build_follows_the_commit_of_a_clone_or_worktree")]
 fn commit_is_unknown_in_a_foreign_repository_or_without_git() {
     let (dir, root) = repository();
     let foreign = dir.path().join("foreign");

@@ -26,6 +26,7 @@ fn expect_connected(discover: &Discover, expected: [u64; 2]) {
 }
 
 #[test]
+#[release_tier(covered_by = "registry::datacenters::lists_and_templates_know_the_data_centre")]
 fn remote_instances_stand_in_for_the_local_ones_even_while_a_cluster_is_away() {
     let (mut east, mut west) = (Cluster::start(1), Cluster::start_steady(1, &[CHEAP_PASSWORDS]));
     let (near, _far) = tools(&east, &west);

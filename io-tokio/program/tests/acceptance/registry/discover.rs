@@ -7,7 +7,7 @@ use domain::base::iana::Rtype;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{Listener, Tools, WEB, both, exchange, key, repeating, resolve};
+use super::{Listener, Tools, WEB, both_in_long_runs, exchange, key, repeating, resolve};
 use crate::support::background::repeat_during;
 use crate::support::files::files;
 use crate::support::net::Net;
@@ -24,6 +24,10 @@ fn host(number: u8) -> String {
 }
 
 #[test]
+#[release_tier(covered_by = concat!(
+    "registry::discover::",
+    "state_file_is_found_under_its_older_name_and_with_other_spellings"
+))]
 fn no_query_fails_without_members_or_after_a_restart_without_them() {
     let mut cluster = Cluster::start(3);
     let tools = Tools::new(&cluster);
@@ -99,6 +103,7 @@ fn damaged_state_file_is_not_believed() {
 
 /// Cuts six instances of five services off for longer than their TTL, and one `discover` too.
 #[test]
+#[release_tier(covered_by = "io-tokio/tools/src/registry/tests/mod.rs")]
 fn no_answer_is_empty_during_a_partition_and_all_return() {
     let ttl = Duration::from_secs(10);
     let cluster = Cluster::start(3);
@@ -139,7 +144,7 @@ fn no_answer_is_empty_during_a_partition_and_all_return() {
 
 #[test]
 fn withdrawn_instances_leave_at_once_and_killed_ones_after_a_bounded_time() {
-    for cluster in both() {
+    for cluster in both_in_long_runs() {
         for (flags, ttl, signal) in [("", 60, Signal::TERM), ("--preserve-for 2s", 2, Signal::KILL)]
         {
             // A state file of the last round would show the instances before they have registered.
@@ -159,7 +164,7 @@ fn withdrawn_instances_leave_at_once_and_killed_ones_after_a_bounded_time() {
 
 #[test]
 fn copy_follows_a_compaction_and_a_restore() {
-    for mut cluster in both() {
+    for mut cluster in both_in_long_runs() {
         let relay = Listener::relay(cluster.members[0].client);
         let (tools, far) = (Tools::new(&cluster), Tools::at(&relay.address.to_string()));
         tools.put("web/a", &host(1));

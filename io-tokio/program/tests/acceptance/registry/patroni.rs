@@ -14,7 +14,7 @@ use serde_json::json;
 use super::{Tools, repeating, resolve};
 use crate::support::following::Following;
 use crate::support::go::run;
-use crate::support::{Cluster, assert_eventually, find_client, free_addr, require_long_run};
+use crate::support::{Cluster, assert_eventually, find_client, free_addr};
 
 /// PostgreSQL does not run as root.
 const NOBODY: u32 = 65534;
@@ -80,8 +80,8 @@ impl Drop for Node {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/tools/src/registry/state/tests.rs")]
 fn name_of_the_primary_follows_a_failover() {
-    require_long_run();
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut folders = versions.map(|it| it.path().join("bin"));
     let programs = look_for(|| folders.find(|it| it.join("initdb").is_file()));

@@ -81,6 +81,7 @@ fn dig_and_kdig_understand_the_answers() {
 }
 
 #[test]
+#[release_tier(covered_by = "guides::discovery")]
 fn haproxy_loses_no_request_while_instances_come_and_go() {
     let (haproxy, cluster) = (find_client("haproxy"), Cluster::start(1));
     let (tools, proxy) = (Tools::new(&cluster), free_addr());
@@ -153,6 +154,7 @@ fn prometheus_finds_and_scrapes_targets() {
 }
 
 #[test]
+#[release_tier(covered_by = "registry::render::file_follows_keys_and_is_written_only_on_a_change")]
 fn nginx_is_checked_and_reloaded_by_render() {
     let (nginx, cluster) = (find_client("nginx"), Cluster::start(1));
     let (tools, proxy) = (Tools::new(&cluster), free_addr());
@@ -200,6 +202,7 @@ fn endpoints_of_etcds_go_client_appear() {
 
 /// `coredns.txt` has keys, and questions with both answers where they differ.
 #[test]
+#[release_tier(covered_by = "registry::programs::dig_and_kdig_understand_the_answers")]
 fn same_keys_give_the_records_of_coredns() {
     let coredns = find_at(target().join("coredns/coredns"), "no CoreDNS: .ci/clients builds it");
     let cluster = Cluster::start(1);

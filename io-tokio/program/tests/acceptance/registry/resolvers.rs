@@ -255,6 +255,7 @@ fn bind_resolves_services() {
 }
 
 #[test]
+#[release_tier(covered_by = "registry::resolvers::bind_resolves_services")]
 fn bind_accepts_all_records_with_a_higher_limit() {
     let (discover_flags, bind_option) = ("--dns-records-max 0", "max-records-per-type 1000;");
     assert!(page().contains(bind_option));
