@@ -45,7 +45,8 @@ fn refused(ctl: &Ctl, args: &[&str]) {
 
 #[test]
 fn permissions_are_checked_once_auth_is_enabled() {
-    for size in [1, 3] {
+    let sizes: &[usize] = if support::is_quick() { &[1] } else { &[1, 3] };
+    for &size in sizes {
         let cluster = start(size);
         let ctl = Ctl::find(&cluster);
         set_up(&ctl);
@@ -95,6 +96,7 @@ fn transaction_needs_permission_for_all_operations() {
 }
 
 #[test]
+#[release_tier(covered_by = "auth_table::scenarios::auth_scenarios_match_etcd")]
 fn users_and_roles_change_while_auth_is_on() {
     let cluster = start(3);
     let ctl = Ctl::find(&cluster);
@@ -131,6 +133,7 @@ fn users_and_roles_change_while_auth_is_on() {
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/src/oracle/auth.rs")]
 fn auth_survives_restart_and_reaches_member_that_was_down() {
     let mut cluster = Cluster::start_with(3, &Options::calm(&[CHEAP_HASHES]));
     let ctl = Ctl::find(&cluster);
@@ -187,6 +190,7 @@ fn put(key: &'static str, lease: i64) -> pb::PutRequest {
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/src/oracle/auth.rs")]
 fn token_is_valid_on_every_member_until_its_user_changes() {
     let cluster = start(3);
     let ctl = Ctl::find(&cluster);
@@ -278,6 +282,7 @@ fn watch_without_read_permission_is_refused() {
 }
 
 #[test]
+#[release_tier(covered_by = "core/tests/scripts/watch/a_watch_ends_with_its_users_rights.txt")]
 fn watch_ends_when_its_user_loses_permission() {
     let cluster = start(3);
     let ctl = Ctl::find(&cluster);

@@ -265,11 +265,13 @@ fn compare(kind: Kind) {
 }
 
 #[test]
+#[release_tier(covered_by = "auth_table::scenarios::auth_scenarios_match_etcd")]
 fn permissions_match_etcd_with_simple_tokens() {
     compare(Kind::Simple);
 }
 
 #[test]
+#[release_tier(covered_by = "auth_table::scenarios::signed_tokens_are_valid_on_both_servers")]
 fn permissions_match_etcd_with_signed_tokens() {
     compare(Kind::Signed);
 }

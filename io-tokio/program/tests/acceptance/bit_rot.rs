@@ -26,7 +26,7 @@ use tonic::{Response, Status};
 use crate::support::api::{Api, leader_of};
 use crate::support::files::{copy_folder, files};
 use crate::support::{
-    Cluster, DEADLINE, Member, READY, number_from, require_quorate, wait_for_some, wal,
+    Cluster, DEADLINE, Member, READY, is_quick, number_from, require_quorate, wait_for_some, wal,
 };
 
 const BLOCK_BYTES: u64 = 4_096;
@@ -257,9 +257,10 @@ fn start(size: usize, is_log_cut: bool) -> Cluster {
 fn single_member_has_all_data_or_reports_the_damage() {
     let mut ends = Vec::new();
     let runs: Vec<_> = seeds(0).collect();
-    let half = runs.len().div_ceil(2);
+    let logs: &[bool] = if is_quick() { &[true] } else { &[true, false] };
+    let share = runs.len().div_ceil(logs.len());
     let mut runs = runs.into_iter();
-    for is_log_cut in [true, false] {
+    for &is_log_cut in logs {
         let mut cluster = start(1, is_log_cut);
         let member = &mut cluster.members[0];
         fill(member);
@@ -275,7 +276,7 @@ fn single_member_has_all_data_or_reports_the_damage() {
         member.start();
         member.stop();
         copy_folder(&data, &root.join("stopped"));
-        for mut numbers in runs.by_ref().take(half) {
+        for mut numbers in runs.by_ref().take(share) {
             let (now, before) = match numbers.below(2) {
                 0 => (root.join("killed"), root.join("stopped")),
                 _ => (root.join("stopped"), root.join("killed")),
@@ -292,6 +293,7 @@ fn single_member_has_all_data_or_reports_the_damage() {
 
 /// One member of three: only a damaged log can keep it from serving all data.
 #[test]
+#[release_tier(covered_by = "corruption::store_damaged_while_down_is_repaired_by_leader")]
 fn member_with_peers_recovers_all_data() {
     let mut ends = Vec::new();
     let runs: Vec<_> = seeds(1).collect();

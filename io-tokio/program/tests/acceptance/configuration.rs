@@ -253,6 +253,7 @@ fn compare(place: fn(Flags) -> Settings, groups: &[&[Row]]) {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/src/cli/tests.rs")]
 fn flags_accept_the_same_values_as_etcd() {
     compare(Settings::CommandLine, rows::WORDS);
 }
@@ -268,6 +269,7 @@ fn variables_accept_the_same_values_as_etcd() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/src/cli/file.rs")]
 fn file_keys_accept_the_same_values_as_etcd() {
     compare(Settings::Keys, rows::KEYS);
 }

@@ -215,6 +215,7 @@ fn store_damaged_while_running_is_detected_and_repaired() {
 }
 
 #[test]
+#[release_tier(covered_by = "corruption::store_damaged_while_running_is_detected_and_repaired")]
 fn leader_with_damaged_store_steps_down_and_is_repaired() {
     let (cluster, victim) = damage_while_running(0);
     assert_ne!(leader_of(&cluster), victim);
@@ -245,6 +246,7 @@ fn forge(rows: &dyn StateRead) -> Vec<Write> {
 }
 
 #[test]
+#[release_tier(covered_by = "core/tests/all/state_cluster/corruption.rs")]
 fn diverged_member_is_fenced_and_repaired_and_alarm_is_cleared() {
     let mut cluster = start(3, &[]);
     let leader = leader_of(&cluster);
@@ -286,6 +288,7 @@ fn diverged_member_is_fenced_and_repaired_and_alarm_is_cleared() {
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/src/oracle/agreement.rs")]
 fn store_of_late_rollback_is_repaired_without_alarm() {
     let mut cluster = start(3, &[]);
     let victim = (leader_of(&cluster) + 1) % 3;
@@ -304,6 +307,7 @@ fn store_of_late_rollback_is_repaired_without_alarm() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/src/disk/wal/tests.rs")]
 fn member_with_damaged_log_refuses_to_start() {
     let mut cluster = start(3, &[]);
     let victim = (leader_of(&cluster) + 1) % 3;

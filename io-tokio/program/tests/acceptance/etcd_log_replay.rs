@@ -19,9 +19,9 @@ use quorate_core::time::{Duration, Time};
 use quorate_io_tokio::bolt::BoltFile;
 use quorate_io_tokio::disk::wal;
 
-use crate::support::{Cluster, DEADLINE, reference_etcd};
+use crate::support::{Cluster, DEADLINE, is_quick, reference_etcd};
 
-/// Number of random loads.
+/// Number of random loads in a long run.
 const SEEDS: u64 = 3;
 
 /// All rows of the tables that entries change, in order.
@@ -85,8 +85,9 @@ fn check_load(
 fn replaying_etcds_log_gives_etcds_rows() {
     let etcd = &reference_etcd::find();
     let run = |seed: u64| check_load(etcd, &[], |cluster| load::run(cluster, seed));
+    let seeds = if is_quick() { 1 } else { SEEDS };
     std::thread::scope(|scope| {
-        (1..=SEEDS).for_each(|seed| drop(scope.spawn(move || run(seed))));
+        (1..=seeds).for_each(|seed| drop(scope.spawn(move || run(seed))));
     });
 }
 

@@ -24,6 +24,7 @@ fn calls_at_followers_outlast_a_killed_or_frozen_leader() {
 }
 
 #[test]
+#[release_tier(covered_by = "core/tests/all/failover.rs")]
 fn flag_turns_fast_failover_off() {
     require_quorate();
     let mut cluster = Cluster::start_with(3, &Options::with_flags(&["--fast-failover=false"]));
@@ -34,6 +35,7 @@ fn flag_turns_fast_failover_off() {
 }
 
 #[test]
+#[release_tier(covered_by = "core/tests/all/failover.rs")]
 fn leadership_moves_to_the_highest_priority() {
     require_quorate();
     let mut cluster = Cluster::start_with(3, &Options::with_flags(&["--leader-priority=-1"]));

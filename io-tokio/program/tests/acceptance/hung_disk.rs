@@ -26,6 +26,7 @@ pub(crate) fn start_with_hang_files() -> (Cluster, Vec<PathBuf>) {
 }
 
 #[test]
+#[release_tier(covered_by = "core/tests/scripts/raft/leader_with_hung_disk_hands_over.txt")]
 fn leader_with_hung_log_disk_blocks_no_other_member() {
     require_quorate();
     let (cluster, hang_files) = start_with_hang_files();

@@ -15,7 +15,7 @@ use crate::support::api::leader_of;
 use crate::support::history::{self, Call, Changes, Operation};
 use crate::support::load::Load;
 use crate::support::round::target;
-use crate::support::{Cluster, Options, find_client, number_from};
+use crate::support::{Cluster, Options, find_client, is_quick, number_from};
 
 /// Starts many clients, and kills and restarts the leader so often while they write.
 fn kill_leaders_under_load(cluster: &mut Cluster, kills: u64) -> Load {
@@ -34,12 +34,13 @@ fn kill_leaders_under_load(cluster: &mut Cluster, kills: u64) -> Load {
 #[test]
 fn acknowledged_writes_survive_leader_kills() {
     let mut cluster = Cluster::start_with(3, &Options::with_flags(&["--snapshot-count=500"]));
-    let kills = number_from("QUORATE_ACCEPT_KILLS", 4);
+    let kills = number_from("QUORATE_ACCEPT_KILLS", if is_quick() { 1 } else { 4 });
     kill_leaders_under_load(&mut cluster, kills).stop_and_check(&cluster);
 }
 
 /// Checks the checks: a real etcd must pass them while its leaders die.
 #[test]
+#[release_tier(covered_by = "kill::history_checks_accept_valid_and_reject_invalid_histories")]
 fn history_checks_accept_a_real_etcd() {
     let built = target().join("reference-etcd/etcd");
     let etcd = quorate_test_harness::look_for(|| built.is_file().then_some(built));
@@ -49,6 +50,7 @@ fn history_checks_accept_a_real_etcd() {
 }
 
 #[test]
+#[release_tier(covered_by = "core/tests/scripts/raft/snapshot_to_lagging_member.txt")]
 fn paused_follower_catches_up_by_snapshot() {
     const CLIENTS: usize = 6;
     let short_log = ["--snapshot-count=100", "--snapshot-catchup-entries=100"];

@@ -22,6 +22,11 @@ const NO_SPACE: &str = "Error: etcdserver: mvcc: database space exceeded";
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const QUOTA_BYTES: i64 = 2 << 20;
 
+/// Starts one member in short runs, else three.
+fn start(flags: &[&str]) -> Cluster {
+    Cluster::start_steady(if support::is_quick() { 1 } else { 3 }, flags)
+}
+
 fn apis(cluster: &Cluster) -> Vec<Api> {
     cluster.members.iter().map(Member::api).collect()
 }
@@ -45,7 +50,8 @@ fn fill(api: &Api) {
 
 #[test]
 fn cluster_over_quota_can_be_recovered() {
-    for size in [1, 3] {
+    let sizes: &[usize] = if support::is_quick() { &[1] } else { &[1, 3] };
+    for &size in sizes {
         let cluster =
             Cluster::start_steady(size, &[&format!("--quota-backend-bytes={QUOTA_BYTES}")]);
         let ctl = Ctl::find(&cluster);
@@ -112,7 +118,7 @@ fn assert_defragments(ctl: &Ctl, cluster: &Cluster) {
 
 #[test]
 fn defragmentation_does_not_block_clients() {
-    let cluster = Cluster::start_steady(3, &[]);
+    let cluster = start(&[]);
     let ctl = Ctl::find(&cluster);
     let apis = apis(&cluster);
     for n in 0..50 {
@@ -155,6 +161,7 @@ fn member_reports_its_status() {
 }
 
 #[test]
+#[release_tier(covered_by = "sim-tests/src/oracle/admin.rs")]
 fn downgrade_is_enabled_and_cancelled() {
     use DowngradeAction::{Cancel, Enable, Validate};
     let cluster = Cluster::start_steady(3, &[]);
@@ -214,20 +221,21 @@ fn downgrade_survives_restart() {
 
 #[test]
 fn auto_compaction_removes_old_revisions() {
-    let cluster = Cluster::start_steady(3, &["--auto-compaction-retention=2s"]);
+    let cluster = start(&["--auto-compaction-retention=2s"]);
     let apis = apis(&cluster);
     let first = apis[0].put("k", vec![0]).expect("a put");
     for n in 0..5 {
         apis[0].put("k", vec![n]).expect("a put");
     }
     wait_for("compacted", || {
-        let refused = apis[1].get_at("k", first).err();
+        let refused = apis[1 % apis.len()].get_at("k", first).err();
         refused.is_some_and(|it| it.message() == COMPACTED)
     });
-    assert_eq!(apis[2].get_at("k", 0).expect("a range").count, 1);
+    assert_eq!(apis[2 % apis.len()].get_at("k", 0).expect("a range").count, 1);
 }
 
 #[test]
+#[release_tier(covered_by = "disk_space::one_full_disk_is_tolerated_and_two_refuse_writes")]
 fn full_disk_loses_nothing_and_can_be_freed() {
     support::require_quorate();
     let mut cluster = Cluster::prepare(1, &Options::default());
@@ -261,6 +269,7 @@ fn full_disk_loses_nothing_and_can_be_freed() {
 }
 
 #[test]
+#[release_tier(covered_by = "core/src/disk_budget/tests.rs")]
 fn move_to_segments_begins_only_if_it_fits_and_garbage_goes_meanwhile() {
     support::require_quorate();
     let root = tempfile::tempdir().expect("a folder");
@@ -296,6 +305,7 @@ fn move_to_segments_begins_only_if_it_fits_and_garbage_goes_meanwhile() {
 }
 
 #[test]
+#[release_tier(covered_by = "disk_space::defragmentation_waits_until_its_copy_fits")]
 fn disk_space_is_reclaimed_automatically() {
     support::require_quorate();
     const KEYS: u64 = 20_000;

@@ -44,6 +44,7 @@ fn newest_snapshot(cluster: &Cluster) -> PathBuf {
 
 /// The members have joined as under kubeadm, and use mutual TLS and host names.
 #[test]
+#[release_tier(covered_by = "io-tokio/tools/src/ctl/migrate/step.rs")]
 fn migrate_guides_replacement_in_place_with_the_leader_last() {
     let etcd = reference_etcd::find();
     let founding = Founding { programs: [Program::Etcd; 3], is_grown: true, has_short_log: false };

@@ -145,6 +145,7 @@ fn learner_follows_etcd_across_restart() {
 }
 
 #[test]
+#[release_tier(covered_by = "core/tests/all/state_machine/etcd_members.rs")]
 fn new_cluster_serves_before_its_third_member_starts() {
     for is_etcd_down in [false, true] {
         let mut cluster = Cluster::prepare(3, &Options::default());
@@ -169,6 +170,7 @@ fn new_cluster_serves_before_its_third_member_starts() {
 
 /// The log begins with entries of etcd, and does not say by which rules they were applied.
 #[test]
+#[release_tier(covered_by = "sim-tests/src/oracle/agreement.rs")]
 fn member_that_joins_after_last_etcd_has_same_state() {
     let (mut cluster, ctl) = start_etcds_with(1, &Options::with_flags(&[LENIENT]));
     ctl.run(&["put", "before", "1"]);
@@ -197,7 +199,8 @@ fn mixed_cluster_works_with_tls_and_hash_checks() {
     grow_by_quorate(&ctl, &mut cluster, 1);
     grow_by_quorate(&ctl, &mut cluster, 2);
     let ctl = ctl.at(cluster.endpoints());
-    for leader in [0, 1, 2, 0] {
+    let leaders: &[usize] = if is_quick() { &[0, 1] } else { &[0, 1, 2, 0] };
+    for &leader in leaders {
         move_leader(&ctl, &cluster, leader);
         for member in &cluster.members {
             change(&ctl.at(member.url()), &["put", "leader", &leader.to_string()]);
@@ -228,7 +231,8 @@ fn is_rejection_of_peer(line: &str) -> bool {
 /// The others tell it, whichever program they run.
 #[test]
 fn member_removed_while_down_exits_after_restart() {
-    for etcds in [1, 2] {
+    let counts: &[usize] = if is_quick() { &[1] } else { &[1, 2] };
+    for &etcds in counts {
         let (mut cluster, ctl) = start_etcds_with(etcds, &Options::with_flags(&[LENIENT]));
         (etcds..3).for_each(|number| grow_by_quorate(&ctl, &mut cluster, number));
         dismiss_while_down(&ctl, &mut cluster, if etcds == 1 { 0 } else { 2 });

@@ -13,7 +13,7 @@ use crate::support::api::leader_of;
 use crate::support::ctl::Ctl;
 use crate::support::load::Load;
 use crate::support::net::{self, Link, Net};
-use crate::support::{Cluster, let_pass, number_from, program, reference_etcd, wait_for};
+use crate::support::{Cluster, is_quick, let_pass, number_from, program, reference_etcd, wait_for};
 
 const MEMBERS: usize = 3;
 /// The place of the clients.
@@ -102,23 +102,26 @@ fn acknowledged_writes_survive_network_faults() {
 }
 
 #[test]
+#[release_tier(covered_by = "network::acknowledged_writes_survive_network_faults")]
 fn mixed_cluster_with_one_etcd_survives_network_faults() {
     let net = Net::build(MEMBERS + 1);
     assert_nothing_is_lost(&net, &start_beside_etcd(&net, 1));
 }
 
 #[test]
+#[release_tier(covered_by = "network::acknowledged_writes_survive_network_faults")]
 fn mixed_cluster_with_two_etcds_survives_network_faults() {
     let net = Net::build(MEMBERS + 1);
     assert_nothing_is_lost(&net, &start_beside_etcd(&net, 2));
 }
 
-/// Applies all faults under load, one after another.
+/// Applies all faults under load, one after another. A short run has only the first.
 fn assert_nothing_is_lost(net: &Net, cluster: &Cluster) {
     net.within(CLIENTS_PLACE, || {
         let load = Load::start(&cluster.clients(), CLIENTS, Duration::from_millis(20));
         load.wait_for_acks(200);
-        faults().iter().for_each(|fault| inject(fault, net, cluster, &load));
+        let count = if is_quick() { 1 } else { usize::MAX };
+        faults().iter().take(count).for_each(|fault| inject(fault, net, cluster, &load));
         // A member of etcd may need long to reach another one again.
         wait_for("reads through every member", || {
             cluster.members.iter().all(|member| member.api().range_all(false).is_ok())

@@ -57,12 +57,14 @@ fn member_follows_leader_that_joined_while_it_was_down() {
 }
 
 #[test]
+#[release_tier(covered_by = "peer_addresses::member_follows_leader_that_joined_while_it_was_down")]
 fn member_follows_etcd_leader_that_joined_while_it_was_down() {
     let etcd = reference_etcd::find();
     member_follows_later_leader(cluster_with_absent_member(), |new| new.program = etcd);
 }
 
 #[test]
+#[release_tier(covered_by = "core/src/member/etcd_gate.rs")]
 fn member_that_missed_the_change_of_rules_follows_later_etcd_leader() {
     require_quorate();
     let etcd = reference_etcd::find();
@@ -84,6 +86,7 @@ fn member_that_missed_the_change_of_rules_follows_later_etcd_leader() {
 
 /// etcd keeps the URL that it knows.
 #[test]
+#[release_tier(covered_by = "core/src/address_book.rs")]
 fn member_follows_leader_that_moved_while_it_was_down() {
     require_quorate();
     let (mut cluster, ctl, absent) = cluster_with_absent_member();

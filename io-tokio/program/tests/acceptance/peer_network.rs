@@ -224,6 +224,7 @@ fn leave_unfinished(member: &Member, start: &[u8]) -> TcpStream {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/src/transport/peers/message_budget.rs")]
 fn unfinished_messages_of_many_connections_share_one_bound() {
     require_quorate();
     const LENGTH: u32 = 25 << 20;

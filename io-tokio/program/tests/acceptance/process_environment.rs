@@ -158,6 +158,7 @@ fn behind_proxy(size: usize, options: &Options) -> (Cluster, SocketAddr) {
 }
 
 #[test]
+#[release_tier(covered_by = "peer_network::machine_joins_by_snapshot_through_nginx")]
 async fn messages_and_snapshots_pass_an_http1_proxy() {
     require_quorate();
     let (mut cluster, proxy) = behind_proxy(3, &Options::calm(&[]));

@@ -41,7 +41,7 @@ use crate::support::held::has_test_points;
 use crate::support::machines::Machines;
 use crate::support::offline::{self, ctl_command, outcome};
 use crate::support::{
-    Cluster, Member, Options, let_pass, number_from, program, require_quorate, wait_for,
+    Cluster, Member, Options, is_quick, let_pass, number_from, program, require_quorate, wait_for,
 };
 
 /// Unpacks an archive of `released/`.
@@ -103,7 +103,8 @@ fn data_of_both_layouts_moves_to_segments_and_stays_whole_although_killed() {
         let steps = ["defragment", "records-copied", "defragment-step"].map(|point| (point, None));
         let moments = 0..number_from("QUORATE_MOVE_KILLS", 0);
         let moments = moments.map(|it| ("defragment", Some(Duration::from_millis(it))));
-        for (point, moment) in steps.into_iter().chain(moments) {
+        let steps = steps.into_iter().filter(|it| !is_quick() || it.0 == "records-copied");
+        for (point, moment) in steps.chain(moments) {
             let mut cluster = prepare_from(archive);
             let member = &mut cluster.members[0];
             let mut held = has_test_points().then(|| member.hold(point));
@@ -220,7 +221,7 @@ fn data_opens_whole_after_a_start_that_was_killed() {
     /// A start takes less, so the last ones are killed while they serve.
     const LATEST: Duration = Duration::from_millis(500);
     require_quorate();
-    let moments = number_from("QUORATE_START_KILLS", 8) as u32;
+    let moments = number_from("QUORATE_START_KILLS", if is_quick() { 2 } else { 8 }) as u32;
     for moment in 0..moments {
         let mut cluster = prepare_released();
         let member = &mut cluster.members[0];

@@ -41,6 +41,9 @@ fn assert_growth_below(bytes_max: u64, before: u64, member: &Member, api: &Api) 
 }
 
 #[test]
+#[release_tier(
+    covered_by = "core/tests/scripts/watch/a_client_that_does_not_read_holds_few_bytes.txt"
+)]
 fn unread_watches_use_bounded_memory() {
     let cluster = filled();
     let (member, api) = (&cluster.members[0], cluster.members[0].api());

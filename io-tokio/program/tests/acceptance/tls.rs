@@ -58,6 +58,7 @@ fn only_clients_with_trusted_certificates_are_admitted() {
 }
 
 #[test]
+#[release_tier(covered_by = "tls::large_responses_and_snapshots_pass_through_tls")]
 fn three_members_survive_the_death_of_each() {
     let pki = Pki::new();
     let mut cluster = Cluster::start_with(3, &pki.options());
@@ -133,6 +134,7 @@ fn revoked_client_keeps_open_connection_and_invalid_files_are_ignored() {
 const HEALTHY: &str = "\"health\":\"true\"";
 
 #[test]
+#[release_tier(covered_by = "io-tokio/src/tls/tests.rs")]
 fn peers_are_checked_by_revocation_list_name_and_address() {
     let pki = Pki::new();
     let named = pki
@@ -203,7 +205,8 @@ fn unix_sockets_serve_with_and_without_tls() {
     let pki = Pki::new();
     let dir = TempDir::with_prefix("unix").unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();
-    for scheme in ["unix", "unixs"] {
+    let schemes: &[&str] = if support::is_quick() { &["unix"] } else { &["unix", "unixs"] };
+    for &scheme in schemes {
         let flags = if scheme == "unixs" { pki.flags() } else { Vec::new() };
         let mut cluster = Cluster::prepare(3, &Options::steady(&[]).and(&flags));
         let peers: Vec<_> =

@@ -18,7 +18,7 @@ use tonic::Status;
 use crate::support::api::{self, Api};
 use crate::support::background::repeat_during;
 use crate::support::files::MIB;
-use crate::support::{Cluster, Member, Options, wait_for_some};
+use crate::support::{Cluster, Member, Options, is_quick, wait_for_some};
 
 /// Pause between two calls of the regular client, and between two samples of the memory.
 const PACE: Duration = Duration::from_millis(20);
@@ -51,9 +51,9 @@ struct Exposed {
 }
 
 impl Exposed {
-    /// Starts three members.
+    /// Starts three members, or one in a short run.
     fn start() -> Self {
-        Self::start_with(3, |_| ())
+        Self::start_with(if is_quick() { 1 } else { 3 }, |_| ())
     }
 
     /// Starts one member, for tests that do not concern the others.

@@ -62,6 +62,7 @@ fn read_ourselves(folder: &Path, first: &str) -> Vec<String> {
 }
 
 #[test]
+#[release_tier(covered_by = "wal_interop::etcd_reads_quorates_log")]
 fn etcd_reads_log_after_load_compaction_and_restart() {
     let flags = ["--snapshot-count=150", "--snapshot-catchup-entries=20"];
     let mut cluster = Cluster::start_steady(1, &flags);

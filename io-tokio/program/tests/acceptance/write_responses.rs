@@ -28,6 +28,7 @@ fn read_much_and_write(api: &Api) -> TxnResponse {
 }
 
 #[test]
+#[release_tier(covered_by = "core/tests/all/write_answers.rs")]
 fn only_the_called_member_builds_the_response() {
     let mut cluster = Cluster::start_steady(3, &[]);
     let api = cluster.members[0].api();

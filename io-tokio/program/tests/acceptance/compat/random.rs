@@ -17,9 +17,9 @@ use std::sync::Mutex;
 use super::differences::DIFFERENCES;
 use super::rng;
 use super::run::{Mismatch, Stats, run};
-use crate::support::{number_from, reference_etcd};
+use crate::support::{is_quick, number_from, reference_etcd};
 
-/// Default number of scripts, and of operations.
+/// Default number of scripts in a long run, and of operations.
 const SEEDS: u64 = 8;
 const OPERATIONS: u64 = 500;
 /// Number of concurrent scripts.
@@ -28,7 +28,8 @@ const PARALLEL_RUNS: usize = 4;
 #[test]
 fn random_scripts_get_etcds_responses() {
     let etcd = reference_etcd::find();
-    let usual = if env::var_os("QUORATE_COMPAT_SEED").is_some() { 1 } else { SEEDS };
+    let seeds = if is_quick() { 2 } else { SEEDS };
+    let usual = if env::var_os("QUORATE_COMPAT_SEED").is_some() { 1 } else { seeds };
     let count = number_from("QUORATE_COMPAT_SEEDS", usual);
     let operations = number_from("QUORATE_COMPAT_OPERATIONS", OPERATIONS);
     let first = number_from("QUORATE_COMPAT_SEED", 1);

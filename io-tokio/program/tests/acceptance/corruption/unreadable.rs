@@ -3,7 +3,7 @@
 use super::{CUT_EARLY, KEYS, assert_right, fill, fill_and_cut};
 use crate::support::api::{leader_of, let_all_catch_up};
 use crate::support::bad_blocks::{self, BadBlocks};
-use crate::support::{Cluster, Member, Options, require_long_run, require_quorate, wait_for, wal};
+use crate::support::{Cluster, Member, Options, require_quorate, wait_for, wal};
 
 const UNREADABLE: &str = "the disk cannot read it: Input/output error";
 const REPAIRED: &str = "has replaced this member's corrupt data";
@@ -35,6 +35,7 @@ fn assert_serves_all(member: &Member) {
 }
 
 #[test]
+#[release_tier(covered_by = "core/tests/all/state_cluster/corruption.rs")]
 fn block_that_a_read_or_a_defragmentation_meets_is_repaired() {
     let cluster = start(3, &Options::steady(&CUT_EARLY));
     fill_all(&cluster);
@@ -89,8 +90,8 @@ fn single_member_gives_advice_and_keeps_its_data_until_the_error_passes() {
 }
 
 #[test]
+#[release_tier(covered_by = "core/tests/all/state_cluster/corruption.rs")]
 fn cluster_serves_again_when_errors_of_all_members_pass() {
-    require_long_run();
     let mut cluster = start(3, &Options::calm(&CUT_EARLY));
     fill_all(&cluster);
     let fail_all = |cluster: &Cluster, files| -> Vec<_> {

@@ -11,7 +11,7 @@ use super::tools::run_until;
 use super::{assert_equal_hashes, joiner, start_etcds_with};
 use crate::members::{add_learner, promote};
 use crate::support::ctl::Ctl;
-use crate::support::{Cluster, Member, Options, reference_etcd, wait_for, wire};
+use crate::support::{Cluster, Member, Options, is_quick, reference_etcd, wait_for, wire};
 
 /// A setting of a member.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +62,8 @@ fn is_still_learner(cluster: &Cluster) -> bool {
 
 /// Each case has a setting of etcd, one of Quorate, and the reason that `migrate` gives.
 fn assert_not_promoted(cases: &[(Setting, Setting, &str)]) {
-    for (of_etcd, of_quorate, reason) in cases {
+    let count = if is_quick() { 1 } else { cases.len() };
+    for (of_etcd, of_quorate, reason) in &cases[..count] {
         let (cluster, _) = start(*of_etcd, *of_quorate);
         migrate_until(&cluster, &format!("cannot continue the migration: {reason}"));
         assert!(is_still_learner(&cluster), "{of_etcd:?}, {of_quorate:?}");
@@ -125,6 +126,7 @@ fn with_older_version(etcd: &Path, dir: &Path) -> (PathBuf, String) {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/tools/src/ctl/migrate/step.rs")]
 fn older_patch_of_etcd_is_refused_by_migrate_and_by_members() {
     let etcd = reference_etcd::find();
     let mut cluster = Cluster::prepare(1, &Options::default());
@@ -157,6 +159,7 @@ fn messages_from_an_older_patch_of_etcd_are_refused() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/tools/src/ctl/migrate/step.rs")]
 fn members_whose_hashes_are_missing_do_not_count_as_equal() {
     let (cluster, ctl) = start_etcds_with(3, &Options::calm(&["--bcrypt-cost=4"]));
     let url = cluster.members[0].url();
@@ -170,6 +173,7 @@ fn members_whose_hashes_are_missing_do_not_count_as_equal() {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/tools/src/ctl/migrate/step.rs")]
 fn learner_is_not_promoted_during_corrupt_alarm() {
     let (cluster, _) = start(Setting::None, Setting::None);
     let alarm = json!({ "action": "ACTIVATE", "memberID": "1", "alarm": "CORRUPT" }).to_string();
@@ -181,6 +185,7 @@ fn learner_is_not_promoted_during_corrupt_alarm() {
 
 /// Nothing shows that etcd allows two learners, and the member of Quorate refuses the second.
 #[test]
+#[release_tier(covered_by = "core/tests/all/state_machine/etcd_members.rs")]
 fn member_stops_before_its_quorum_would_differ() {
     let two = Setting::Variable("ETCD_MAX_LEARNERS", "2");
     let (mut cluster, ctl) = start(two, Setting::None);

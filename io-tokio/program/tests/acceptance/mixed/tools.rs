@@ -52,6 +52,7 @@ fn calls_streams_and_logins_move_on_from_a_learner() {
 
 /// With three hosts only, a member is removed before its successor is added.
 #[test]
+#[release_tier(covered_by = "io-tokio/tools/src/ctl/migrate/step.rs")]
 fn cluster_of_three_that_lacks_one_member_is_filled_up_again() {
     let (mut cluster, ctl) = start_etcds_with(3, &Options::with_flags(&[LENIENT]));
     for number in [3, 4] {

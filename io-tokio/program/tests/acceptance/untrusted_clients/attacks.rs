@@ -48,6 +48,9 @@ fn open_incomplete(server: SocketAddr, bytes: &[u8]) -> Vec<Raw> {
 
 /// Incomplete connections cost little, each and in total.
 #[test]
+#[release_tier(
+    covered_by = "untrusted_clients::handshake_flood::half_open_handshakes_starve_no_client"
+)]
 fn incomplete_connections_block_no_client() {
     require_open_files();
     let (pki, mut tls_ports) = (Pki::new(), Vec::new());
@@ -78,12 +81,12 @@ fn incomplete_connections_block_no_client() {
 
 #[test]
 fn ten_thousand_idle_connections_are_tolerated() {
-    const COUNT: u64 = 10_000;
     const CONNECTION_BYTES_MAX: u64 = 24 << 10;
     require_open_files();
     let exposed = Exposed::start();
-    let bound = COUNT * CONNECTION_BYTES_MAX + OTHERWISE;
-    let open = |target| (0..COUNT).map(|_| Raw::http2(target, WINDOW)).collect::<Vec<_>>();
+    let count: u64 = if is_quick() { 2_000 } else { 10_000 };
+    let bound = count * CONNECTION_BYTES_MAX + OTHERWISE;
+    let open = |target| (0..count).map(|_| Raw::http2(target, WINDOW)).collect::<Vec<_>>();
     let first = exposed.withstand("idle connections", bound, open);
     wait_for("closed connections", || exposed.leader().metric("process_open_fds") < 200.0);
     // Their memory is free again for the next ones.
@@ -121,6 +124,7 @@ fn batch_of_calls(batch: u32, call: impl Fn(u32) -> Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/src/transport/listen/tests.rs")]
 fn frame_floods_are_tolerated() {
     let exposed = Exposed::start();
     let withstand = |what, growth_max, opening: &[u8], batch: &(dyn Fn(u32) -> Vec<u8> + Sync)| {
@@ -262,6 +266,7 @@ const PARTS: u64 = 256 * MIB;
 const ARRIVING: u64 = PARTS * 3 / 2;
 
 #[test]
+#[release_tier(covered_by = "io-tokio/src/grpc/partial_messages.rs")]
 fn unfinished_messages_share_a_memory_limit() {
     let exposed = Exposed::start_with(3, Member::return_freed_memory);
     let half = Bytes::from([&[0], &ANNOUNCED.to_be_bytes()[..], &vec![7; SENT]].concat());
@@ -321,6 +326,7 @@ fn list_and_take_nothing(target: SocketAddr) -> [Raw; 12] {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/src/grpc/reply_memory/tests.rs")]
 fn thousand_full_ranges_use_bounded_memory() {
     let exposed = Exposed::start();
     fill(&exposed.leader().api());

@@ -169,6 +169,7 @@ async fn log_in(mut auth: AuthClient<Channel>, password: &str, expected: Code) {
 }
 
 #[test]
+#[release_tier(covered_by = "io-tokio/src/grpc/fair_queue.rs")]
 fn wrong_passwords_do_not_block_valid_logins() {
     let exposed = Exposed::alone();
     let target = exposed.leader().client;

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use quorate_core::storage::Table;
 use quorate_io_tokio::disk::store::Store;
-use quorate_test_harness::ignore;
+use quorate_test_harness::{ignore, is_release_tier};
 
 use super::member;
 use super::model::Model;
@@ -219,7 +219,7 @@ fn number_from(name: &str, otherwise: u64) -> u64 {
 #[test]
 fn durable_data_survives_every_crash() {
     let mut cycles = Cycles::begin();
-    let count = number_from("QUORATE_CRASH_CYCLES", 60);
+    let count = number_from("QUORATE_CRASH_CYCLES", if is_release_tier() { 60 } else { 20 });
     let first = number_from("QUORATE_CRASH_SEED", 1);
     let begun = Stopwatch::start();
     for seed in first..first + count {
