@@ -152,7 +152,10 @@ fn signed_tokens_are_valid_on_both_servers() {
     let dir = tempfile::TempDir::new().expect("a directory");
     pairs::write_all(dir.path());
     let file = |name: &str| dir.path().join(name).display().to_string();
-    let methods = ["RS384", "RS512", "PS256", "PS512", "ES256", "ES384", "HS384", "HS512"];
+    let methods = [
+        "RS256", "ES512", "EdDSA", "PS384", "HS256", "RS384", "RS512", "PS256", "PS512", "ES256",
+        "ES384", "HS384", "HS512",
+    ];
     let count = if support::is_quick() { 1 } else { methods.len() };
     let mut all = Vec::new();
     for method in &methods[..count] {
