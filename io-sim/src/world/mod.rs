@@ -43,6 +43,7 @@ mod describe;
 pub mod disk;
 #[doc(hidden)]
 pub mod driver;
+mod erased;
 mod event;
 mod exchanges;
 pub mod factory;

@@ -23,6 +23,7 @@ use quorate_core::ids::MemberId;
 use quorate_core::time::Duration;
 
 use super::driver::{MILLISECOND, SECOND, World};
+use super::erased::{AnyFactory, AnyObserver, CoreFactory};
 use super::factory::Factory;
 use super::node::Machines;
 use super::observe::Verdict;
@@ -86,7 +87,10 @@ enum Check {
     Twin { draw: u64 },
 }
 
-type ClusterCheck<F> = fn(&mut World<F, ()>) -> Result<(), String>;
+/// The type of world that every run uses, with an observer that ignores all events.
+type Unobserved<F> = World<F, AnyObserver<'static>>;
+
+type ClusterCheck<F> = fn(&mut Unobserved<F>) -> Result<(), String>;
 
 struct Search<'a, F> {
     schedule: &'a Schedule,
@@ -98,6 +102,21 @@ struct Search<'a, F> {
 /// Replays a run that fails at this time, to find since when its state was wrong. The search
 /// begins with `suspect`, and returns `None` if no check of the state fails earlier.
 pub fn find_onset<F: Factory>(
+    schedule: &Schedule,
+    factory: &dyn Fn() -> F,
+    failed_at: u64,
+    suspect: Option<MemberId>,
+) -> Option<Onset> {
+    search(schedule, &|| AnyFactory::new(factory()), failed_at, suspect)
+}
+
+/// Makes this crate compile the search for the machines of `core`, which other crates then share.
+static _SEARCH_CORE: SearchFunction<CoreFactory> = search;
+
+type SearchFunction<F> = fn(&Schedule, &dyn Fn() -> F, u64, Option<MemberId>) -> Option<Onset>;
+
+#[inline(never)]
+fn search<F: Factory>(
     schedule: &Schedule,
     factory: &dyn Fn() -> F,
     failed_at: u64,
@@ -121,8 +140,11 @@ pub fn find_onset<F: Factory>(
 
 impl<F: Factory> Search<'_, F> {
     /// Runs up to the failure, or until `goes_on` returns false after an event.
-    fn replay(&mut self, goes_on: &mut dyn FnMut(&mut World<F, ()>) -> bool) -> World<F, ()> {
-        let mut world = World::of(self.schedule.clone(), (self.factory)(), (), Wanted::default());
+    fn replay(&mut self, goes_on: &mut dyn FnMut(&mut Unobserved<F>) -> bool) -> Unobserved<F> {
+        // `()` has no size, so no memory leaks.
+        let nobody = AnyObserver(Box::leak(Box::new(())));
+        let mut world =
+            World::of(self.schedule.clone(), (self.factory)(), nobody, Wanted::default());
         let run = || world.run_while(self.failed_at, goes_on);
         world.violation = catch_unwind(AssertUnwindSafe(run)).ok().and_then(Result::err);
         self.events += world.counts().0;
@@ -176,7 +198,7 @@ impl<F: Factory> Search<'_, F> {
 
     /// Makes the check of the cluster that this run has waited for all the time. Finds the first
     /// objection of the same kind after which that check never passes again.
-    fn follow_cluster(&mut self, mut ended: World<F, ()>) -> Option<Onset> {
+    fn follow_cluster(&mut self, mut ended: Unobserved<F>) -> Option<Onset> {
         let check = ended.awaited_check()?;
         let (last, lost) = (check(&mut ended).err()?, ended.lost);
         let (mut sound, mut onset, mut due) = (Moment::default(), None, 0);
@@ -208,7 +230,7 @@ fn words(objection: &str) -> impl Iterator<Item = &str> {
     objection.split(' ').filter(|word| !word.contains(char::is_numeric)).take(4)
 }
 
-impl<F: Factory> World<F, ()> {
+impl<F: Factory> Unobserved<F> {
     fn moment_of(&self, node: usize) -> Moment {
         let applied = self.nodes[node].view.as_ref().map_or(0, |view| view.facts().applied.get());
         Moment { event: self.counts().0, at: self.now(), applied }

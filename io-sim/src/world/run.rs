@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::driver::World;
+use super::erased::{AnyFactory, AnyObserver, CoreFactory};
 use super::factory::Factory;
 use super::network::Counts;
 use super::observe::{Observer, Verdict, Violation};
@@ -68,20 +69,32 @@ impl<F: Factory, O: Observer> World<F, O> {
             Err(Violation { verdict: Verdict::Crash, oracle: "panic", what })
         })
     }
+}
 
-    fn into_report(self, violation: Option<Violation>) -> Report<O> {
-        let ended_at = self.now();
-        let (events, network) = self.counts();
-        Report {
-            violation,
-            ended_at,
-            events,
-            answered: self.clients.answered,
-            network: network.counts,
-            fired: self.fired,
-            recording: self.trace.finish(),
-            observer: self.observer.expect("only the copy of a cluster has no observer"),
-        }
+/// Makes this crate compile the world of `core`, which all other crates then share.
+static _RUN_CORE: fn(Schedule, CoreFactory, AnyObserver<'_>, Wanted) -> Report<()> = run_world;
+
+#[inline(never)]
+fn run_world<F: Factory>(
+    schedule: Schedule,
+    factory: F,
+    observer: AnyObserver<'_>,
+    wanted: Wanted,
+) -> Report<()> {
+    let mut world = World::of(schedule, factory, observer, wanted);
+    let violation = world.run_caught(u64::MAX).err();
+    let violation = violation.and_then(|violation| world.unless_excused(violation));
+    let ended_at = world.now();
+    let (events, network) = world.counts();
+    Report {
+        violation,
+        ended_at,
+        events,
+        answered: world.clients.answered,
+        network: network.counts,
+        fired: world.fired,
+        recording: world.trace.finish(),
+        observer: (),
     }
 }
 
@@ -108,13 +121,13 @@ impl Schedule {
     pub fn run<F: Factory, O: Observer>(
         self,
         factory: F,
-        observer: O,
+        mut observer: O,
         wanted: Wanted,
     ) -> Report<O> {
-        let mut world = World::of(self, factory, observer, wanted);
-        let violation = world.run_caught(u64::MAX).err();
-        let violation = violation.and_then(|violation| world.unless_excused(violation));
-        world.into_report(violation)
+        let report = run_world(self, AnyFactory::new(factory), AnyObserver(&mut observer), wanted);
+        let Report { violation, ended_at, recording, events, answered, fired, network, .. } =
+            report;
+        Report { violation, ended_at, recording, events, answered, fired, network, observer }
     }
 
     /// Runs it twice more to find the first step that differs.
