@@ -18,7 +18,8 @@ use std::collections::BTreeMap;
 
 use quorate_core::ids::MemberId;
 use quorate_core::member::{Facts, Limits, StateInput};
-use quorate_io_sim::world::observe::{Observation, Violation};
+use quorate_core::time::Time;
+use quorate_io_sim::world::observe::{Observation, Observer, Violation};
 use quorate_io_sim::world::shell_observation::{Admission, ShellObservation};
 use quorate_proto::usage::limits_request::Change;
 
@@ -46,13 +47,16 @@ struct Running {
     granted: Vec<(i64, Call)>,
 }
 
-impl Admissions {
-    pub(super) fn note(&mut self, seen: &Observation) {
+impl Observer for Admissions {
+    fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
         if let Observation::Started { member, .. } = seen {
             self.members.remove(member);
         }
+        Ok(())
     }
+}
 
+impl Admissions {
     pub(super) fn check(
         &mut self,
         seen: &ShellObservation<'_>,

@@ -24,8 +24,9 @@ use quorate_core::input::Memory;
 use quorate_core::member::{Call, Facts, Note, StateInput, StateOutput, ToReplica, ToState};
 use quorate_core::peer::Message;
 use quorate_core::storage::Table;
+use quorate_core::time::Time;
 use quorate_core::{Response, Role, View};
-use quorate_io_sim::world::observe::{Observation, Violation};
+use quorate_io_sim::world::observe::{Observation, Observer, Violation};
 use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::peer::answer::Outcome;
@@ -105,15 +106,18 @@ fn check_service(facts: &Facts, learner_serves_watches: bool) -> Result<(), Stri
     equal("full service", facts.check_full_service().is_ok(), serves_all)
 }
 
-impl TrueFacts {
-    pub(super) fn note(&mut self, seen: &Observation) {
+impl Observer for TrueFacts {
+    fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
         if let Observation::Started { member, stored, .. } = seen {
             let base = Some((stored.index.0, [0; COUNTED.len()]));
             let running = Running { applied: stored.index, base, ..Running::default() };
             self.members.insert(*member, running);
         }
+        Ok(())
     }
+}
 
+impl TrueFacts {
     /// Checks an event. `log` has the calls that were committed so far.
     pub(super) fn check(
         &mut self,

@@ -83,19 +83,54 @@ pub(crate) fn review_history(history: &History, start: &Model, earliest: &mut Ea
     watch::review(history, start.clone(), earliest);
 }
 
-/// All oracles as one observer.
-#[derive(Default)]
-pub struct Oracles {
+/// Declares the struct `List` of oracles, and gives every kind of event to each, in this order. So
+/// an oracle cannot have a field and miss an event.
+macro_rules! list_oracles {
+    ($($name:ident: $oracle:ty,)+) => {
+        #[derive(Default)]
+        struct List {
+            $($name: $oracle,)+
+        }
+
+        impl List {
+            fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
+                $(self.$name.observe(at, seen)?;)+
+                Ok(())
+            }
+
+            fn observe_shell(
+                &mut self,
+                at: Time,
+                seen: &ShellObservation<'_>,
+            ) -> Result<(), Violation> {
+                $(self.$name.observe_shell(at, seen)?;)+
+                Ok(())
+            }
+
+            fn observe_bucket(
+                &mut self,
+                at: Time,
+                seen: &BucketObservation,
+            ) -> Result<(), Violation> {
+                $(self.$name.observe_bucket(at, seen)?;)+
+                Ok(())
+            }
+        }
+    };
+}
+
+// The first objection ends a run, so oracles that know no feature come last.
+list_oracles! {
     history: history::OneHistory,
     raft: raft::Raft,
     durability: durability::Durability,
     agreement: agreement::Agreement,
+    compaction: compaction::Compaction,
     bounds: bounds::Bounds,
     limits: limits::Limits,
     liveness: liveness::Liveness,
     lease: lease::Lease,
     membership: membership::Membership,
-    compaction: compaction::Compaction,
     rights: auth::Rights,
     reconfig: reconfig::Reconfig,
     versions: version::Versions,
@@ -103,9 +138,9 @@ pub struct Oracles {
     locks: locks::Locks,
     backup: backup::Backup,
     admin: admin::Admin,
-    admissions: admission::Admissions,
     etcd_member: etcd_member::EtcdMember,
     facts: facts::TrueFacts,
+    admissions: admission::Admissions,
     prompt: prompt::Prompt,
     failover: failover::Failover,
     fitness: fitness::Fitness,
@@ -114,6 +149,12 @@ pub struct Oracles {
     replies: replies::Replies,
     catch_up: catch_up::CatchUp,
     causes: cause::Causes,
+}
+
+/// All oracles as one observer.
+#[derive(Default)]
+pub struct Oracles {
+    list: List,
     recorder: Recorder,
     settings: Settings,
     /// Whether the run came to its end, where the whole history is checked.
@@ -125,35 +166,39 @@ pub struct Oracles {
 impl Oracles {
     /// The same oracles for members some of whose limits are tightened.
     #[must_use]
-    pub fn with_tight_limits(self, tight_limits: TightLimits) -> Self {
-        Self { bounds: bounds::Bounds::new(tight_limits), ..self }
+    pub fn with_tight_limits(mut self, tight_limits: TightLimits) -> Self {
+        self.list.bounds = bounds::Bounds::new(tight_limits);
+        self
     }
 
     /// The same oracles for members whose automatic compaction keeps history for this time.
     #[must_use]
-    pub fn with_history_kept_for(self, kept_for: Duration) -> Self {
-        Self { compaction: compaction::Compaction::keeping(kept_for), ..self }
+    pub fn with_history_kept_for(mut self, kept_for: Duration) -> Self {
+        self.list.compaction = compaction::Compaction::keeping(kept_for);
+        self
     }
 
     /// The same oracles for members that notify idle watches in this interval.
     #[must_use]
-    pub fn with_progress_every(self, interval: Duration) -> Self {
-        Self { progress: progress::Progress::every(interval), ..self }
+    pub fn with_progress_every(mut self, interval: Duration) -> Self {
+        self.list.progress = progress::Progress::every(interval);
+        self
     }
 
     /// All oracles, for a cluster with these timeouts and clocks.
     pub fn all(pace: liveness::Pace) -> Self {
         let lease_ttl_min = i64::try_from(pace.lease_ttl_min()).unwrap_or(i64::MAX);
-        Self {
+        let list = List {
             lease: lease::Lease::new(pace),
             liveness: liveness::Liveness::new(pace),
             fitness: fitness::Fitness::new(pace),
             causes: cause::Causes::new(pace),
             rights: auth::Rights::new(pace),
             admin: admin::Admin::new(pace.election_timeout),
-            settings: Settings { lease_ttl_min, ..Settings::default() },
-            ..Self::default()
-        }
+            ..List::default()
+        };
+        let settings = Settings { lease_ttl_min, ..Settings::default() };
+        Self { list, settings, ..Self::default() }
     }
 
     /// Takes the history, and finds its first wrong event.
@@ -164,8 +209,8 @@ impl Oracles {
             history.forget_last_lease_answers();
         }
         review_history(&history, &Model::new(self.settings), &mut earliest);
-        self.locks.review(&history, self.settings, &mut earliest);
-        self.agreement.review_hashes(&history, self.settings, &mut earliest);
+        self.list.locks.review(&history, self.settings, &mut earliest);
+        self.list.agreement.review_hashes(&history, self.settings, &mut earliest);
         earliest.finish()
     }
 }
@@ -174,34 +219,7 @@ impl Observer for Oracles {
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
         self.recorder.observe(at, seen)?;
         check_crash(seen)?;
-        self.history.observe(at, seen)?;
-        self.raft.observe(at, seen)?;
-        self.durability.observe(at, seen)?;
-        self.agreement.observe(at, seen)?;
-        self.compaction.observe(at, seen)?;
-        self.bounds.observe(at, seen)?;
-        self.limits.observe(at, seen)?;
-        self.liveness.observe(at, seen)?;
-        self.lease.observe(at, seen)?;
-        self.membership.observe(at, seen)?;
-        self.rights.observe(at, seen)?;
-        self.reconfig.observe(at, seen)?;
-        self.versions.observe(at, seen)?;
-        self.progress.observe(at, seen)?;
-        self.locks.observe(at, seen)?;
-        self.backup.observe(at, seen)?;
-        self.admin.observe(at, seen)?;
-        self.etcd_member.observe(at, seen)?;
-        self.facts.note(seen);
-        self.admissions.note(seen);
-        self.prompt.observe(at, seen)?;
-        self.failover.observe(at, seen)?;
-        self.fitness.observe(at, seen)?;
-        self.abandoned.observe(at, seen)?;
-        self.rest.observe(at, seen)?;
-        self.replies.observe(at, seen)?;
-        self.catch_up.observe(at, seen)?;
-        self.causes.observe(at, seen)?;
+        self.list.observe(at, seen)?;
         if matches!(seen, Observation::Finished { .. }) {
             self.is_finished = true;
             self.first_wrong = self.review_history();
@@ -213,33 +231,21 @@ impl Observer for Oracles {
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         if let ShellObservation::Configured(config) = seen {
             self.settings.txn_ops_max = config.txn_ops_max;
-            self.limits = limits::Limits::new(config);
+            self.list.limits = limits::Limits::new(config);
         }
         if matches!(seen, ShellObservation::FoundingAbandoned) {
-            self.raft = raft::Raft::default();
+            self.list.raft = raft::Raft::default();
         }
-        self.reconfig.observe_shell(at, seen)?;
         self.recorder.observe_shell(at, seen)?;
-        self.agreement.observe_shell(at, seen)?;
-        self.lease.observe_shell(at, seen)?;
-        self.rights.observe_shell(at, seen)?;
-        self.locks.observe_shell(at, seen)?;
-        self.admin.observe_shell(at, seen)?;
-        self.facts.check(seen, self.recorder.log(), self.settings)?;
-        self.admissions.check(seen, self.recorder.log(), self.settings)?;
-        self.prompt.observe_shell(at, seen)?;
-        self.failover.observe_shell(at, seen)?;
-        self.fitness.observe_shell(at, seen)?;
-        self.abandoned.observe_shell(at, seen)?;
-        self.rest.observe_shell(at, seen)?;
-        self.replies.observe_shell(at, seen)?;
-        self.catch_up.observe_shell(at, seen)?;
-        self.causes.observe_shell(at, seen)?;
-        self.etcd_member.observe_shell(at, seen)
+        // These two also need the calls that were committed so far.
+        self.list.facts.check(seen, self.recorder.log(), self.settings)?;
+        self.list.admissions.check(seen, self.recorder.log(), self.settings)?;
+        self.list.observe_shell(at, seen)
     }
 
     fn observe_bucket(&mut self, at: Time, seen: &BucketObservation) -> Result<(), Violation> {
-        self.backup.check(at, seen, &self.recorder, self.settings)
+        self.list.backup.check(at, seen, &self.recorder, self.settings)?;
+        self.list.observe_bucket(at, seen)
     }
 
     fn review(&mut self) -> Option<(Time, Violation)> {
