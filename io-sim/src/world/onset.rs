@@ -111,7 +111,8 @@ pub fn find_onset<F: Factory>(
 }
 
 /// Makes this crate compile the search for the machines of `core`, which other crates then share.
-static _SEARCH_CORE: SearchFunction<CoreFactory> = search;
+#[expect(dead_code, reason = "only its compilation matters")]
+static SEARCH_CORE: SearchFunction<CoreFactory> = search;
 
 type SearchFunction<F> = fn(&Schedule, &dyn Fn() -> F, u64, Option<MemberId>) -> Option<Onset>;
 

@@ -72,7 +72,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 }
 
 /// Makes this crate compile the world of `core`, which all other crates then share.
-static _RUN_CORE: fn(Schedule, CoreFactory, AnyObserver<'_>, Wanted) -> Report<()> = run_world;
+#[expect(dead_code, reason = "only its compilation matters")]
+static RUN_CORE: fn(Schedule, CoreFactory, AnyObserver<'_>, Wanted) -> Report<()> = run_world;
 
 #[inline(never)]
 fn run_world<F: Factory>(
