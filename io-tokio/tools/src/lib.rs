@@ -25,28 +25,30 @@
 //!
 //! They share `client`, `command_line`, `past` and `usage`, and use the server's library: its
 //! connections, TLS, DNS, and the formats of its files.
+//!
+//! Release builds do not optimize this crate. Code that runs for each request of a load, or for
+//! each key of a store, belongs in `quorate-tools-base` or in the server's library.
 
 #[doc(hidden)]
 // Deprecated aliases.
 pub use crate::renamed::in_root::*;
 
-mod backup;
 #[doc(hidden)]
-pub mod bench;
-mod client;
-mod command_line;
+pub use quorate_tools_base::{bench, proxy, tcp_gateway};
+
+mod backup;
+mod completion;
 pub mod ctl;
 mod dev;
 mod past;
 #[doc(hidden)]
-pub mod proxy;
-#[doc(hidden)]
-pub mod registry;
+pub mod registry {
+    pub use quorate_tools_base::registry::fixed_server;
+    pub(crate) use quorate_tools_base::registry::{declared, main, maintenance, services};
+}
 #[doc(hidden)]
 pub mod renamed;
 mod secret;
-#[doc(hidden)]
-pub mod tcp_gateway;
 mod usage;
 pub mod utl;
 
@@ -54,6 +56,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use quorate_io_tokio::client::internal::set_user_agent;
+use quorate_tools_base::{client, command_line};
 
 /// Runs the tool that the name of this program or its first argument calls. Returns `None` if that
 /// is none of them, but the server.

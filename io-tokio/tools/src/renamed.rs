@@ -9,10 +9,4 @@ pub mod in_root {
     }
 }
 
-/// Old names in `crate::bench`.
-pub mod in_bench {
-    quorate_core::renamed!(Line, crate::bench::Connection, "renamed to `Connection`");
-    quorate_core::renamed!(Stint, crate::bench::BenchRun, "renamed to `BenchRun`");
-    quorate_core::renamed!(Tally, crate::bench::Stats, "renamed to `Stats`");
-    quorate_core::renamed!(Terms, crate::bench::RunLimits, "renamed to `RunLimits`");
-}
+pub use quorate_tools_base::renamed::in_bench;

@@ -167,7 +167,7 @@ const KUBERNETES: [&str; 5] =
     ["kubernetes", "--nodes=300", "--pods-per-node=1", "--duration=5s", "--compact-interval=1s"];
 
 #[test]
-#[release_tier(covered_by = "io-tokio/tools/src/bench/kubernetes/acknowledged.rs")]
+#[release_tier(covered_by = "io-tokio/tools/base/src/bench/kubernetes/acknowledged.rs")]
 fn kubernetes_load_notices_a_lost_write() {
     let served = Benchmark::start(None);
     let running = served.spawn(&KUBERNETES);

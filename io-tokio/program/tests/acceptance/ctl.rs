@@ -503,7 +503,7 @@ fn rejected_certificates_are_reported() {
 }
 
 #[test]
-#[release_tier(covered_by = "io-tokio/tools/src/ctl/check.rs")]
+#[release_tier(covered_by = "io-tokio/tools/base/src/check.rs")]
 fn check_perf_reports_and_removes_its_keys() {
     let side = Side::new(None, 1, None);
     // Whether a busy machine is fast enough does not matter here.

@@ -258,7 +258,7 @@ fn usage_is_forwarded_only_without_a_namespace() {
 }
 
 #[test]
-#[release_tier(covered_by = "io-tokio/tools/src/proxy/namespace/tests.rs")]
+#[release_tier(covered_by = "io-tokio/tools/base/src/proxy/namespace/tests.rs")]
 fn namespace_behaves_as_in_etcds_proxy() {
     let etcd = reference_etcd::find();
     let (ours, theirs) = (outputs_through(None), outputs_through(Some(&etcd)));

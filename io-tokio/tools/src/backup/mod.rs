@@ -25,9 +25,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use quorate_core::backup::{Bodies, Fault, Wanted};
+use quorate_core::backup::{Bodies, Wanted};
 use quorate_io_tokio::backup::Location;
-use quorate_io_tokio::backup::restore::{Archive, Caller, Failure as RestoreFailure, time};
+use quorate_io_tokio::backup::restore::{Archive, Caller, time};
 
 use self::cluster::Cluster;
 use crate::command_line::progress::Progress;
@@ -107,18 +107,6 @@ impl When {
         let at = self.at.as_deref().map(time::parse).transpose().map_err(Failure::usage)?;
         let exact = self.entry.map(Wanted::Entry).or(self.rev.map(Wanted::Revision));
         Ok(exact.or(at.map(Wanted::Time)).unwrap_or(Wanted::Newest))
-    }
-}
-
-impl From<RestoreFailure> for Failure {
-    fn from(failure: RestoreFailure) -> Self {
-        Self::new(failure.text)
-    }
-}
-
-impl From<Fault> for Failure {
-    fn from(fault: Fault) -> Self {
-        Self::new(fault.to_string())
     }
 }
 

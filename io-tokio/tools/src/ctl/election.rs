@@ -7,6 +7,7 @@ use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::v3electionpb::{CampaignRequest, LeaderRequest, LeaderResponse, ResignRequest};
 
 use super::get::bytes;
+use super::print::Printing as _;
 use super::signals;
 use crate::client::{
     Calls as _, Client, Connection, Keeper, RETRY_PAUSE, Repeat, Session, is_transient,

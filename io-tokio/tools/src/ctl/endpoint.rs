@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::{
     MemberListRequest, RangeRequest, StatusRequest,
 };
 
-use super::print::{Health, Healths, Replies, Summarized};
+use super::print::{Health, Healths, Printing as _, Replies, Summarized};
 use super::save;
 use crate::client::{CallError, Calls as _, Client, Refusal, Session, text_of};
 use crate::command_line::flags::{Operands, Usage as _};

@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::{
 };
 
 use super::number::{lease_of, parse_decimal};
-use super::print::{Leases, Living, Remaining, Summarized};
+use super::print::{Leases, Living, Printing as _, Remaining, Summarized};
 use crate::client::{CallError, Calls as _, Keeper, Refusal, Session, text_of};
 use crate::command_line::flags::{Operands, Usage as _};
 use crate::command_line::format::Format;

@@ -12,6 +12,7 @@ use rustix::termios::tcgetpgrp;
 use tokio::signal::unix::SignalKind;
 
 use super::get::bytes;
+use super::print::Printing as _;
 use super::signals::{self, Ended};
 use super::supervisor::Supervised;
 use crate::client::{Calls as _, Keeper, Session};

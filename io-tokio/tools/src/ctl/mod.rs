@@ -33,7 +33,6 @@
 
 mod alarms;
 mod auth;
-mod check;
 mod cli;
 mod cluster;
 mod delete;
@@ -48,7 +47,6 @@ mod lock;
 mod log_level;
 mod manual;
 mod member;
-mod metrics;
 mod migrate;
 mod mirror;
 mod number;
@@ -69,6 +67,7 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use quorate_io_tokio::version;
+use quorate_tools_base::check;
 
 use cli::{Arguments, Command};
 
@@ -148,7 +147,7 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
             return reply(format!("etcdctl version: {etcd}\nAPI version: {api}\n"));
         }
         Command::Completion(operands) => {
-            return reply(command_line::completion::complete(root, &operands)?);
+            return reply(crate::completion::complete(root, &operands)?);
         }
         _ => {}
     }

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::get::bytes;
 use super::line;
-use super::print::{Printer, kind};
+use super::print::{Printer, Printing as _, kind};
 use crate::client::watch::{Follower, Progress};
 use crate::client::{Client, Refusal, Session, prefix_range, text_of};
 use crate::command_line::INPUTS_MAX;

@@ -37,7 +37,6 @@ mod usage;
 use std::process::ExitCode;
 
 use clap::CommandFactory as _;
-use quorate_core::error::StorageFault;
 use quorate_io_tokio::cli::Called;
 use quorate_io_tokio::version;
 
@@ -55,12 +54,6 @@ use crate::past::is_json;
 const ETCDUTL: &str = "etcdutl";
 /// Our own.
 const QUORATE_UTL: &str = "quorate utl";
-
-impl From<StorageFault> for Failure {
-    fn from(fault: StorageFault) -> Self {
-        Self::new(fault.what)
-    }
-}
 
 /// Returns the words for this tool, if it was called; the first is its name.
 pub fn called(program: &str, words: &[String]) -> Option<Vec<String>> {
@@ -124,7 +117,7 @@ fn run(args: Arguments, called: Called) -> Result<String, Failure> {
         }
         Command::Completion { words } => {
             let name = if called == Called::Etcd { ETCDUTL } else { QUORATE_UTL };
-            command_line::completion::complete(&declared(name), &words)
+            crate::completion::complete(&declared(name), &words)
         }
         Command::Version => {
             let (etcd, api) = (version::ETCD, version::minor(version::ETCD));

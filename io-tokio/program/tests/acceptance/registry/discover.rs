@@ -103,7 +103,7 @@ fn damaged_state_file_is_not_believed() {
 
 /// Cuts six instances of five services off for longer than their TTL, and one `discover` too.
 #[test]
-#[release_tier(covered_by = "io-tokio/tools/src/registry/tests/mod.rs")]
+#[release_tier(covered_by = "io-tokio/tools/base/src/registry/tests/mod.rs")]
 fn no_answer_is_empty_during_a_partition_and_all_return() {
     let ttl = Duration::from_secs(10);
     let cluster = Cluster::start(3);

@@ -14,7 +14,7 @@ fn register<const N: usize>(tools: &Tools, hosts: [u8; N]) -> [Following; N] {
 }
 
 #[test]
-#[release_tier(covered_by = "io-tokio/tools/src/registry/tests/mod.rs")]
+#[release_tier(covered_by = "io-tokio/tools/base/src/registry/tests/mod.rs")]
 fn dead_host_leaves_and_only_the_loss_of_most_is_preserved() {
     for cluster in both() {
         let tools = Tools::new(&cluster);
@@ -53,7 +53,7 @@ fn revoked_instances_leave_however_many() {
 }
 
 #[test]
-#[release_tier(covered_by = "io-tokio/tools/src/registry/tests/mod.rs")]
+#[release_tier(covered_by = "io-tokio/tools/base/src/registry/tests/mod.rs")]
 fn instances_that_vanish_while_discover_is_stopped_do_not_return() {
     let cluster = Cluster::start(1);
     let tools = Tools::new(&cluster);

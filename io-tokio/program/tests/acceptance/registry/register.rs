@@ -29,7 +29,7 @@ fn withdrawal_is_repeated_during_the_drain() {
 }
 
 #[test]
-#[release_tier(covered_by = "io-tokio/tools/src/registry/tests/mod.rs")]
+#[release_tier(covered_by = "io-tokio/tools/base/src/registry/tests/mod.rs")]
 fn instance_returns_after_any_loss() {
     for mut cluster in both() {
         let (tools, key) = (Tools::new(&cluster), key("web/192-0-2-7-8080"));

@@ -67,18 +67,30 @@ pub(super) struct Printer {
     pub(super) style: KeyStyle,
 }
 
-impl Session {
+/// Prints answers in the output format of a session.
+pub(super) trait Printing {
     /// The printer for the output format.
-    pub(super) fn printer(&self) -> Result<Printer, Failure> {
+    fn printer(&self) -> Result<Printer, Failure>;
+
+    /// Sends a request of `user` or `role` that changes something, and prints `text` for it.
+    async fn change(
+        &self,
+        request: &impl Rpc<Response: Reply>,
+        text: String,
+    ) -> Result<(), Failure>;
+}
+
+impl Printing for Session {
+    fn printer(&self) -> Result<Printer, Failure> {
         let style = KeyStyle { is_hex: self.globals.hex, is_value_only: false };
         Ok(Printer { format: self.format()?, style })
     }
 
-    /// Sends a request of `user` or `role` that changes something, and prints `text` for it.
-    pub(super) async fn change<R>(&self, request: &R, text: String) -> Result<(), Failure>
-    where
-        R: Rpc<Response: Reply>,
-    {
+    async fn change(
+        &self,
+        request: &impl Rpc<Response: Reply>,
+        text: String,
+    ) -> Result<(), Failure> {
         let answer = self.send(None, request).await?;
         self.printer()?.print(&Summarized::with_header(&answer, text))
     }

@@ -8,9 +8,9 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::usage::{ClientsRequest, ClientsResponse};
 
+use crate::client::metrics::{self, Page};
 use crate::client::{Calls as _, Client, Session};
 use crate::command_line::Failure;
-use crate::ctl::metrics::{self, Page};
 use crate::ctl::usage::{is_unimplemented, needs_root};
 
 /// Time limit of each member's answer, so that one that is down does not delay the others.

@@ -7,8 +7,8 @@ use ratatui::crossterm::event::KeyEvent;
 
 use super::sample::{MemberSample, MemberStatus};
 use super::*;
+use crate::client::metrics::Page;
 use crate::ctl::alarms::Alarm;
-use crate::ctl::metrics::Page;
 
 fn answer(id: u64, applied: u64, page: &str) -> Result<MemberStatus, String> {
     let header = Some(ResponseHeader { member_id: id, revision: 40, ..Default::default() });

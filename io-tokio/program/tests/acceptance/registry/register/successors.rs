@@ -26,7 +26,7 @@ fn history(tools: &Tools) -> String {
 }
 
 #[test]
-#[release_tier(covered_by = "io-tokio/tools/src/registry/tests/agents.rs")]
+#[release_tier(covered_by = "io-tokio/tools/base/src/registry/tests/agents.rs")]
 fn successor_keeps_the_key_when_its_predecessor_withdraws() {
     for cluster in both() {
         let tools = Tools::new(&cluster);
@@ -48,7 +48,7 @@ fn predecessor_returns_before_its_next_round_when_the_successor_withdraws() {
 }
 
 #[test]
-#[release_tier(covered_by = "io-tokio/tools/src/registry/tests/agents.rs")]
+#[release_tier(covered_by = "io-tokio/tools/base/src/registry/tests/agents.rs")]
 fn predecessor_returns_before_the_lease_of_a_killed_successor_expires() {
     let cluster = Cluster::start(1);
     let tools = Tools::new(&cluster);

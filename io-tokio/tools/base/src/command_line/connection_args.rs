@@ -18,11 +18,11 @@ use super::flags::duration;
 
 /// Endpoints, connection settings and credentials.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct ConnectionArgs {
+pub struct ConnectionArgs {
     /// servers to connect to, separated by commas
     #[arg(long, global = true, value_delimiter = ',', action = clap::ArgAction::Append,
         default_value = "127.0.0.1:2379")]
-    pub(crate) endpoints: Vec<String>,
+    pub endpoints: Vec<String>,
     /// time limit of connecting
     #[arg(long, global = true, default_value = "2s", value_parser = duration)]
     pub(crate) dial_timeout: Duration,
@@ -97,7 +97,7 @@ impl ConnectionArgs {
     }
 
     /// Builds a connector from the flags.
-    pub(crate) fn connector(&self) -> Result<Connector, Failure> {
+    pub fn connector(&self) -> Result<Connector, Failure> {
         if !self.secret_file.is_empty() {
             if [&self.cacert, &self.cert, &self.key].iter().any(|file| !file.is_empty()) {
                 let text = "--secret-file or ETCDCTL_SECRET_FILE excludes --cacert, --cert and \
@@ -120,7 +120,7 @@ impl ConnectionArgs {
     }
 
     /// Builds a connector with other TLS settings and the same time limits.
-    pub(crate) fn connector_secured(&self, secure: &Secure) -> Result<Connector, Failure> {
+    pub fn connector_secured(&self, secure: &Secure) -> Result<Connector, Failure> {
         Connector::new(secure, self.timeouts()).map_err(Failure::usage)
     }
 
@@ -129,7 +129,7 @@ impl ConnectionArgs {
     }
 
     /// Size limits of requests and answers.
-    pub(crate) fn limits(&self) -> Limits {
+    pub fn limits(&self) -> Limits {
         let usual = Limits::new(self.dial_timeout);
         let or = |given: i64, usual| {
             usize::try_from(given).ok().filter(|given| *given > 0).unwrap_or(usual)
@@ -152,7 +152,7 @@ impl ConnectionArgs {
 
 /// Returns the credentials of `name` or `name:password`, none if either is empty. Prompts for a
 /// missing password.
-pub(crate) fn ask_identity(
+pub fn ask_identity(
     user: &str,
     password: &str,
     prompt: &str,

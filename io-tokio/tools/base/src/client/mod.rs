@@ -7,29 +7,30 @@
 pub(crate) mod fitness;
 mod keys;
 mod lease;
+pub mod metrics;
 mod monitor;
 pub(crate) mod probe;
 mod rpc;
 mod session;
-pub(crate) mod watch;
+pub mod watch;
 
-pub(crate) use keys::{Keys, PAGE_KEYS, Pages, copied, insert, key_after, prefix_range};
-pub(crate) use lease::{Keeper, RENEWALS_PER_TTL};
+pub use keys::{Keys, PAGE_KEYS, Pages, copied, insert, key_after, prefix_range};
+pub use lease::{Keeper, RENEWALS_PER_TTL};
 pub(crate) use monitor::monitored;
-pub(crate) use quorate_core::error::Refusal;
-pub(crate) use quorate_io_tokio::client::{
+pub use quorate_core::error::Refusal;
+pub use quorate_io_tokio::client::{
     CallError, Client, Connection, Repeat, plain, told as format_status,
 };
-pub(crate) use rpc::{Calls, RETRY_PAUSE, Rpc, is_transient};
-pub(crate) use session::{ClusterArgs, Globals, Session};
+pub use rpc::{Calls, RETRY_PAUSE, Rpc, is_transient};
+pub use session::{ClusterArgs, Globals, Session};
 
 /// The text by which clients recognise a refusal.
-pub(crate) const fn text_of(refusal: Refusal) -> &'static str {
+pub const fn text_of(refusal: Refusal) -> &'static str {
     quorate_io_tokio::status::code_and_text(refusal).1
 }
 
 /// Whether a smaller transaction might be accepted. gRPC has a limit and a text of its own.
-pub(crate) fn is_too_large(error: &CallError) -> bool {
+pub fn is_too_large(error: &CallError) -> bool {
     let texts =
         [text_of(Refusal::TooManyOps), text_of(Refusal::RequestTooLarge), "larger than max"];
     texts.iter().any(|text| error.to_string().contains(text))

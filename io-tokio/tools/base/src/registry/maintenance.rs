@@ -18,7 +18,7 @@ use crate::command_line::{Failure, print};
 
 /// The commands.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Arguments {
+pub enum Arguments {
     /// Takes instances out of DNS, lists and rendered files until `maintenance off`
     On {
         #[command(flatten)]
@@ -38,7 +38,7 @@ pub(crate) enum Arguments {
 
 /// The instances that a command is about.
 #[derive(Args, Debug)]
-pub(crate) struct Target {
+pub struct Target {
     #[command(flatten)]
     sources: SourceArgs,
     /// HOST:PORT, HOST for all its instances, or the full name of an instance
@@ -46,7 +46,7 @@ pub(crate) struct Target {
     address: Address,
 }
 
-pub(crate) async fn maintenance(command: Arguments, session: &Session) -> Result<(), Failure> {
+pub async fn maintenance(command: Arguments, session: &Session) -> Result<(), Failure> {
     start_log()?;
     let text = match command {
         Arguments::On { target, reason, force } => {

@@ -10,7 +10,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const BAR_WIDTH: usize = 30;
 
 /// Work of a known size. Short work shows nothing.
-pub(crate) struct Progress {
+pub struct Progress {
     what: &'static str,
     done: usize,
     total: usize,
@@ -20,11 +20,11 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// `what` names the pieces: "objects read".
-    pub(crate) fn new(what: &'static str, total: usize) -> Self {
+    pub fn new(what: &'static str, total: usize) -> Self {
         Self { what, done: 0, total, shown_at: Instant::now(), is_on_terminal: false }
     }
 
-    pub(crate) fn advance(&mut self, pieces: usize) {
+    pub fn advance(&mut self, pieces: usize) {
         self.done = self.total.min(self.done + pieces);
         let (Self { what, done, total, .. }, waited) = (&*self, self.shown_at.elapsed());
         if waited >= INTERVAL && std::io::stderr().is_terminal() {

@@ -1,4 +1,4 @@
-//! `check`: measures the speed of a cluster and the memory that keys take.
+//! `ctl check`: measures the speed of a cluster and the memory that keys take.
 
 use std::cell::RefCell;
 use std::ffi::OsString;
@@ -11,11 +11,10 @@ use quorate_proto::etcdserverpb::{
     CompactionRequest, DefragmentRequest, DeleteRangeRequest, PutRequest, RangeRequest,
 };
 
-use super::{metrics, signals};
 use crate::bench::{BenchRun, RunLimits, Stats};
-use crate::client::{Calls as _, Client, Session, prefix_range};
+use crate::client::{Calls as _, Client, Session, metrics, prefix_range};
 use crate::command_line::quote::quote;
-use crate::command_line::{self, Failure};
+use crate::command_line::{self, Failure, signals};
 
 /// Duration of the speed test.
 const PERF_SECONDS: u64 = 60;
@@ -31,7 +30,7 @@ const RESIDENT: &str = "process_resident_memory_bytes";
 
 /// The subcommands of `check`.
 #[derive(Debug, Subcommand)]
-pub(super) enum Arguments {
+pub enum Arguments {
     /// Measures the speed of the cluster for a minute
     Perf {
         /// load of the test: s(mall), m(edium), l(arge), xl(arge)
@@ -64,7 +63,7 @@ pub(super) enum Arguments {
 
 /// Flags about cleaning up after the test.
 #[derive(Args, Debug)]
-pub(super) struct After {
+pub struct After {
     /// compact the test's revisions afterwards
     #[arg(long)]
     auto_compact: bool,
@@ -74,7 +73,7 @@ pub(super) struct After {
 }
 
 /// Runs a subcommand of `check`.
-pub(super) async fn run(command: Arguments, session: &Session) -> Result<(), Failure> {
+pub async fn run(command: Arguments, session: &Session) -> Result<(), Failure> {
     match command {
         Arguments::Perf { load, prefix, after, .. } => perf(&load, &prefix, &after, session).await,
         Arguments::Datascale { load, prefix, after, .. } => {

@@ -6,37 +6,39 @@
 //! ```
 //!
 //! Invariants
-//! - Nothing here depends on a particular tool, except that [`completion`] lists them all.
+//! - Nothing here depends on a particular tool.
 //! - Output has the format of Go's tools, because scripts parse it.
 //!
 //! See spf13/cobra v1.10.2, spf13/pflag v1.0.10, olekukonko/tablewriter v1.1.4, and the
 //! formats of Go's `strconv` and `encoding/json`
 
-pub(crate) mod child;
-pub(crate) mod completion;
-pub(crate) mod connection_args;
+pub mod child;
+pub mod connection_args;
 pub(crate) mod domain;
-pub(crate) mod environment;
-pub(crate) mod file_set;
-pub(crate) mod flags;
-pub(crate) mod format;
-pub(crate) mod help;
+pub mod environment;
+pub mod file_set;
+pub mod flags;
+pub mod format;
+pub mod help;
 pub(crate) mod page;
-pub(crate) mod part_file;
-pub(crate) mod processes;
-pub(crate) mod progress;
-pub(crate) mod quote;
-pub(crate) mod signals;
+pub mod part_file;
+pub mod processes;
+pub mod progress;
+pub mod quote;
+pub mod signals;
 
 use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
+use quorate_core::backup;
+use quorate_core::error::StorageFault;
+use quorate_io_tokio::backup::restore;
 use quorate_io_tokio::client::{CallError, OpenError};
 use quorate_io_tokio::logging;
 use quorate_io_tokio::logging::LogLevel;
 
 /// Most keystrokes, input lines and watch requests that wait for a tool. Their senders wait, too.
-pub(crate) const INPUTS_MAX: usize = 4;
+pub const INPUTS_MAX: usize = 4;
 
 /// Runs a service with a log until a signal ends the process, or until it fails.
 pub(crate) fn serve(level: LogLevel, run: impl Future<Output = Result<(), Failure>>) -> ExitCode {
@@ -48,58 +50,58 @@ pub(crate) fn serve(level: LogLevel, run: impl Future<Output = Result<(), Failur
 }
 
 /// Starts the runtime of a command.
-pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+pub fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.map_err(|error| Failure::new(format!("cannot start: {error}")))
 }
 
 /// Why a command failed.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
+pub struct Failure {
     /// The exit code.
-    pub(crate) code: u8,
+    pub code: u8,
     /// The error text; empty if it was printed already.
-    pub(crate) text: String,
+    pub text: String,
 }
 
 impl Failure {
     /// A general error, or a refusal by the server.
-    pub(crate) fn new(text: impl Into<String>) -> Self {
+    pub fn new(text: impl Into<String>) -> Self {
         Self { code: 1, text: text.into() }
     }
 
     /// No connection to a server.
-    pub(crate) fn connection(text: impl Into<String>) -> Self {
+    pub fn connection(text: impl Into<String>) -> Self {
         Self { code: 2, text: text.into() }
     }
 
     /// Invalid input on standard input.
-    pub(crate) fn input(text: impl Into<String>) -> Self {
+    pub fn input(text: impl Into<String>) -> Self {
         Self { code: 3, text: text.into() }
     }
 
     /// An unsupported value of a flag.
-    pub(crate) fn feature(text: impl Into<String>) -> Self {
+    pub fn feature(text: impl Into<String>) -> Self {
         Self { code: 4, text: text.into() }
     }
 
     /// An interrupted command.
-    pub(crate) fn interrupted(text: impl Into<String>) -> Self {
+    pub fn interrupted(text: impl Into<String>) -> Self {
         Self { code: 5, text: text.into() }
     }
 
     /// An error that was printed already.
-    pub(crate) fn already_reported() -> Self {
+    pub fn already_reported() -> Self {
         Self::new("")
     }
 
     /// Too many, too few or contradicting arguments.
-    pub(crate) fn usage(text: impl Into<String>) -> Self {
+    pub fn usage(text: impl Into<String>) -> Self {
         Self { code: 128, text: text.into() }
     }
 
     /// Prints the error and returns the exit code.
-    pub(crate) fn end(&self) -> ExitCode {
+    pub fn end(&self) -> ExitCode {
         if !self.text.is_empty() {
             let text = match std::io::stderr().is_terminal() {
                 // The text may come from a server.
@@ -118,6 +120,24 @@ impl From<CallError> for Failure {
     }
 }
 
+impl From<restore::Failure> for Failure {
+    fn from(failure: restore::Failure) -> Self {
+        Self::new(failure.text)
+    }
+}
+
+impl From<backup::Fault> for Failure {
+    fn from(fault: backup::Fault) -> Self {
+        Self::new(fault.to_string())
+    }
+}
+
+impl From<StorageFault> for Failure {
+    fn from(fault: StorageFault) -> Self {
+        Self::new(fault.what)
+    }
+}
+
 impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Self {
         let text = error.to_string();
@@ -129,7 +149,7 @@ impl From<OpenError> for Failure {
 }
 
 /// Writes to standard output and flushes it. Control characters are escaped for a terminal only.
-pub(crate) fn print(bytes: &[u8]) -> Result<(), Failure> {
+pub fn print(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     let written = match out.is_terminal() {
         true => out.write_all(&quote::for_terminal(bytes)),

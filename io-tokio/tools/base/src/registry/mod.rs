@@ -11,11 +11,11 @@ mod datacenters;
 mod discover;
 mod dns;
 mod link;
-pub(crate) mod maintenance;
+pub mod maintenance;
 mod reader;
 mod register;
 mod render;
-pub(crate) mod services;
+pub mod services;
 mod shell;
 mod state;
 mod state_file;
@@ -33,13 +33,13 @@ use crate::command_line::{self, Failure, flags};
 pub use dns::fixed_server;
 
 /// The declarations of the commands.
-pub(crate) fn declared() -> [clap::Command; 3] {
+pub fn declared() -> [clap::Command; 3] {
     [register::Arguments::command(), discover::Arguments::command(), render::Arguments::command()]
         .map(flags::as_go)
 }
 
 /// Runs the command that the first word names, if it is one of these.
-pub(crate) fn main(words: &[OsString]) -> Option<ExitCode> {
+pub fn main(words: &[OsString]) -> Option<ExitCode> {
     let name = words.first()?.to_str()?;
     if !["register", "discover", "render"].contains(&name) {
         return register::supervisor::main(words);

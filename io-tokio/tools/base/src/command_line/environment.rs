@@ -20,9 +20,9 @@ const SHADOWED: &str = "conflicting environment variable is shadowed by correspo
 
 /// The flags that the environment sets, and warnings about ignored variables.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct EnvironmentFlags {
-    pub(crate) words: Vec<OsString>,
-    pub(crate) remarks: Vec<Warning>,
+pub struct EnvironmentFlags {
+    pub words: Vec<OsString>,
+    pub remarks: Vec<Warning>,
 }
 
 impl EnvironmentFlags {
@@ -38,7 +38,7 @@ impl EnvironmentFlags {
 pub(crate) type Warning = (&'static str, String);
 
 /// Reads flags from the environment, except for those on the command line.
-pub(crate) fn read(
+pub fn read(
     root: &clap::Command,
     matches: &ArgMatches,
     variables: impl Iterator<Item = (OsString, OsString)>,

@@ -7,13 +7,13 @@ use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::KeyValue;
 
 /// The usual number of keys on a page.
-pub(crate) const PAGE_KEYS: i64 = 500;
+pub const PAGE_KEYS: i64 = 500;
 
 /// Keys at one revision.
-pub(crate) type Keys = BTreeMap<Bytes, KeyValue>;
+pub type Keys = BTreeMap<Bytes, KeyValue>;
 
 /// The range of all keys with a prefix.
-pub(crate) fn prefix_range(prefix: Bytes) -> (Bytes, Bytes) {
+pub fn prefix_range(prefix: Bytes) -> (Bytes, Bytes) {
     let all = Bytes::from_static(b"\0");
     if prefix.is_empty() {
         return (all.clone(), all);
@@ -30,30 +30,30 @@ pub(crate) fn prefix_range(prefix: Bytes) -> (Bytes, Bytes) {
 }
 
 /// The least key that is greater.
-pub(crate) fn key_after(key: &[u8]) -> Bytes {
+pub fn key_after(key: &[u8]) -> Bytes {
     [key, b"\0"].concat().into()
 }
 
 /// The requests that read a range at one revision. The caller sends them.
-pub(crate) struct Pages {
+pub struct Pages {
     next: RangeRequest,
     is_done: bool,
 }
 
 impl Pages {
     /// Starts to read at a revision, or at the newest for 0.
-    pub(crate) fn new((key, range_end): (Bytes, Bytes), revision: i64, limit: i64) -> Self {
+    pub fn new((key, range_end): (Bytes, Bytes), revision: i64, limit: i64) -> Self {
         let next = RangeRequest { key, range_end, revision, limit, ..Default::default() };
         Self { next, is_done: false }
     }
 
     /// The request for the next page; `None` after the last page.
-    pub(crate) fn request(&self) -> Option<&RangeRequest> {
+    pub fn request(&self) -> Option<&RangeRequest> {
         (!self.is_done).then_some(&self.next)
     }
 
     /// Takes the answer to that request, and returns its keys.
-    pub(crate) fn advance<'a>(&mut self, page: &'a RangeResponse) -> &'a [KeyValue] {
+    pub fn advance<'a>(&mut self, page: &'a RangeResponse) -> &'a [KeyValue] {
         if self.next.revision <= 0 {
             self.next.revision = page.header.map_or(0, |header| header.revision);
         }
@@ -65,19 +65,19 @@ impl Pages {
     }
 
     /// The revision of the pages.
-    pub(crate) fn revision(&self) -> i64 {
+    pub fn revision(&self) -> i64 {
         self.next.revision
     }
 }
 
 /// Copies a key, which would otherwise keep all that was read with it in memory.
-pub(crate) fn copied(kv: &KeyValue) -> KeyValue {
+pub fn copied(kv: &KeyValue) -> KeyValue {
     let [key, value] = [&kv.key, &kv.value].map(|bytes| Bytes::copy_from_slice(bytes));
     KeyValue { key, value, ..*kv }
 }
 
 /// Adds a copy of a key.
-pub(crate) fn insert(keys: &mut Keys, kv: &KeyValue) {
+pub fn insert(keys: &mut Keys, kv: &KeyValue) {
     let kv = copied(kv);
     keys.insert(kv.key.clone(), kv);
 }

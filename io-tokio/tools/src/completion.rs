@@ -11,10 +11,10 @@ use std::path::Path;
 use clap::Command;
 use clap_complete::{Generator as _, Shell};
 
-use super::Failure;
-use super::file_set::FileSet;
-use super::quote::quote;
-use crate::{backup, bench, ctl, dev, registry, utl};
+use crate::command_line::Failure;
+use crate::command_line::file_set::FileSet;
+use crate::command_line::quote::quote;
+use crate::{backup, ctl, dev, registry, utl};
 
 /// Returns the completion script of a shell, or writes manual pages to a directory.
 pub(crate) fn complete(root: &Command, words: &[OsString]) -> Result<String, Failure> {
@@ -73,7 +73,7 @@ fn program(root: &Command) -> Command {
         .subcommand(crate::secret::declared().name("secret"))
         .subcommand(backup::declared().name("backup"))
         .subcommands(registry::declared())
-        .subcommand(tool(bench::declared("bench"), "bench", "Load generator"))
+        .subcommand(tool(quorate_tools_base::declared_bench(), "bench", "Load generator"))
 }
 
 #[cfg(test)]

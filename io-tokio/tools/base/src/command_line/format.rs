@@ -4,7 +4,7 @@ use super::Failure;
 
 /// An output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
+pub enum Format {
     /// Text for people.
     Simple,
     /// `"Name" : value`, one per line.
@@ -19,7 +19,7 @@ pub(crate) enum Format {
 
 impl Format {
     /// Parses the name of a format.
-    pub(crate) fn parse(word: &str) -> Result<Self, Failure> {
+    pub fn parse(word: &str) -> Result<Self, Failure> {
         Ok(match word {
             "simple" => Self::Simple,
             "fields" => Self::Fields,
@@ -31,7 +31,7 @@ impl Format {
     }
 
     /// The error for an answer that cannot be printed in this format.
-    pub(crate) fn unsupported(self) -> Failure {
+    pub fn unsupported(self) -> Failure {
         let name = match self {
             Self::Simple => "simple",
             Self::Fields => "fields",
@@ -44,16 +44,16 @@ impl Format {
 }
 
 /// A table: headers are centred, cells aligned to the right.
-pub(crate) struct Table {
+pub struct Table {
     /// Names of the columns.
-    pub(crate) header: Vec<&'static str>,
+    pub header: Vec<&'static str>,
     /// Rows, each with a cell for every column.
-    pub(crate) rows: Vec<Vec<String>>,
+    pub rows: Vec<Vec<String>>,
 }
 
 impl Table {
     /// Draws it with borders.
-    pub(crate) fn draw(&self) -> String {
+    pub fn draw(&self) -> String {
         let names: Vec<String> =
             self.header.iter().map(|name| name.to_uppercase().replace('_', " ")).collect();
         let widths: Vec<usize> = (0..names.len())
@@ -80,7 +80,7 @@ impl Table {
     }
 
     /// Writes its rows as lines, without the header.
-    pub(crate) fn lines(&self) -> String {
+    pub fn lines(&self) -> String {
         self.rows.iter().map(|row| row.join(", ") + "\n").collect()
     }
 }

@@ -1,7 +1,7 @@
 //! Quotes and unquotes text as Go does.
 
 /// Formats bytes as Go's `%q`: escapes unprintable characters, and invalid UTF-8 byte by byte.
-pub(crate) fn quote(bytes: &[u8]) -> String {
+pub fn quote(bytes: &[u8]) -> String {
     let mut quoted = String::with_capacity(bytes.len() + 2);
     quoted.push('"');
     for chunk in bytes.utf8_chunks() {
@@ -63,7 +63,7 @@ fn is_printable(c: char) -> bool {
 
 /// Parses the text in double quotes or back quotes at the beginning, and returns it with the rest;
 /// `None` if there is none.
-pub(crate) fn unquote(text: &str) -> Option<(Vec<u8>, &str)> {
+pub fn unquote(text: &str) -> Option<(Vec<u8>, &str)> {
     if let Some(raw) = text.strip_prefix('`') {
         let (raw, rest) = raw.split_once('`')?;
         return Some((raw.as_bytes().to_vec(), rest));

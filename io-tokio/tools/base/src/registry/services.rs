@@ -25,7 +25,7 @@ type Services = BTreeMap<String, Vec<Value>>;
 
 /// Operand and flags.
 #[derive(Args, Debug)]
-pub(crate) struct Arguments {
+pub struct Arguments {
     #[command(flatten)]
     datacenters: DatacenterArgs,
     /// --listen-http address of a running `quorate discover` to ask instead of the cluster. Only
@@ -39,7 +39,7 @@ pub(crate) struct Arguments {
     name: Option<Name>,
 }
 
-pub(crate) async fn services(args: Arguments, session: &Session) -> Result<(), Failure> {
+pub async fn services(args: Arguments, session: &Session) -> Result<(), Failure> {
     let format = session.format()?;
     if ![Format::Simple, Format::Table, Format::Json].contains(&format) {
         return Err(format.unsupported());

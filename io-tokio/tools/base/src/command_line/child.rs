@@ -11,7 +11,7 @@ use tokio::process::{Child, Command};
 use super::Failure;
 
 /// Prepares the command. It starts as this program, which then calls [`become_command`].
-pub(crate) fn command(words: &[OsString]) -> io::Result<Command> {
+pub fn command(words: &[OsString]) -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["dev", &format!("--child-of={}", std::process::id()), "--"]).args(words);
     Ok(command)
@@ -19,7 +19,7 @@ pub(crate) fn command(words: &[OsString]) -> io::Result<Command> {
 
 /// Replaces this process by the command. The kernel is told to kill it with its parent before it
 /// runs, so there is no moment at which it could be left behind.
-pub(crate) fn become_command(parent: u32, program: &OsString, words: &[OsString]) -> Failure {
+pub fn become_command(parent: u32, program: &OsString, words: &[OsString]) -> Failure {
     let error = match set_parent_process_death_signal(Some(Signal::KILL)) {
         Ok(()) if parent_id() != parent => return Failure::already_reported(),
         Ok(()) => std::process::Command::new(program).args(words).exec(),
@@ -33,16 +33,16 @@ pub(crate) fn become_command(parent: u32, program: &OsString, words: &[OsString]
 }
 
 /// The ID of a process that has not been waited for.
-pub(crate) fn pid(child: &Child) -> Option<Pid> {
+pub fn pid(child: &Child) -> Option<Pid> {
     Pid::from_raw(child.id()?.cast_signed())
 }
 
 /// The exit code that a shell would report.
-pub(crate) fn exit_code(status: ExitStatus) -> u8 {
+pub fn exit_code(status: ExitStatus) -> u8 {
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     code.or(status.signal().map(code_of_signal)).unwrap_or(1)
 }
 
-pub(crate) fn code_of_signal(number: i32) -> u8 {
+pub fn code_of_signal(number: i32) -> u8 {
     u8::try_from(128 + number).unwrap_or(1)
 }

@@ -9,10 +9,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::Failure;
 
 /// The caught signals, which no longer end the process.
-pub(crate) struct Ended(Vec<(SignalKind, Signal)>);
+pub struct Ended(Vec<(SignalKind, Signal)>);
 
 /// Catches SIGINT and SIGTERM.
-pub(crate) fn ended() -> Result<Ended, Failure> {
+pub fn ended() -> Result<Ended, Failure> {
     Ended(Vec::new()).and(SignalKind::interrupt())?.and(SignalKind::terminate())
 }
 
@@ -27,23 +27,23 @@ pub(crate) fn is_hangup_ignored() -> bool {
 
 impl Ended {
     /// Also catches this signal.
-    pub(crate) fn and(mut self, kind: SignalKind) -> Result<Self, Failure> {
+    pub fn and(mut self, kind: SignalKind) -> Result<Self, Failure> {
         self.0.push((kind, signal(kind).map_err(|error| Failure::new(error.to_string()))?));
         Ok(self)
     }
 
     /// Also catches the SIGHUP of a closed terminal, except under `nohup`.
-    pub(crate) fn or_hung_up(self) -> Result<Self, Failure> {
+    pub fn or_hung_up(self) -> Result<Self, Failure> {
         if is_hangup_ignored() { Ok(self) } else { self.and(SignalKind::hangup()) }
     }
 
     /// Waits for one of the signals.
-    pub(crate) async fn wait(&mut self) {
+    pub async fn wait(&mut self) {
         self.next().await;
     }
 
     /// Waits for one of the signals, and returns it.
-    pub(crate) async fn next(&mut self) -> SignalKind {
+    pub async fn next(&mut self) -> SignalKind {
         poll_fn(|context| {
             for (kind, signal) in &mut self.0 {
                 if signal.poll_recv(context).is_ready() {

@@ -17,37 +17,37 @@ use crate::command_line::{Failure, environment};
 
 /// Global flags; each can also be set in the environment.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Globals {
+pub struct Globals {
     #[command(flatten)]
-    pub(crate) reach: ConnectionArgs,
+    pub reach: ConnectionArgs,
     /// print all settings to standard error
     #[arg(long, global = true)]
     pub(crate) debug: bool,
     /// output format: fields, json, protobuf, simple or table
     #[arg(short, long, global = true, default_value = "simple")]
-    pub(crate) write_out: String,
+    pub write_out: String,
     /// print keys, values and ids in hexadecimal
     #[arg(long, global = true)]
-    pub(crate) hex: bool,
+    pub hex: bool,
     /// time limit of short commands, without connecting
     #[arg(long, global = true, default_value = "5s", value_parser = duration)]
-    pub(crate) command_timeout: Duration,
+    pub command_timeout: Duration,
 }
 
 /// The global flags for other tools, whose help leaves out those about output.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "The cluster, as for `quorate ctl`; also from ETCDCTL_ variables")]
 #[command(mut_arg("write_out", |it| it.hide(true)), mut_arg("hex", |it| it.hide(true)))]
-pub(crate) struct ClusterArgs {
+pub struct ClusterArgs {
     #[command(flatten)]
     globals: Globals,
 }
 
 /// The global flags, and what a command needs to know about how they were set.
-pub(crate) struct Session {
-    pub(crate) globals: Globals,
+pub struct Session {
+    pub globals: Globals,
     /// Whether `--command-timeout` was set explicitly.
-    pub(crate) is_timeout_given: bool,
+    pub is_timeout_given: bool,
     /// A flag for a file that was given an empty value.
     nameless: Option<&'static str>,
     /// The credentials, once they were read.
@@ -56,7 +56,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// Merges the flags with the environment, and prints warnings about it to standard error.
-    pub(crate) fn new(matches: &ArgMatches) -> Result<Self, Failure> {
+    pub fn new(matches: &ArgMatches) -> Result<Self, Failure> {
         let root = &declared();
         let given = environment::read(root, matches, std::env::vars_os())?;
         given.print_remarks();
@@ -104,33 +104,33 @@ impl Session {
     }
 
     /// Connects to the servers in `--endpoints`.
-    pub(crate) async fn client(&self) -> Result<Client, Failure> {
+    pub async fn client(&self) -> Result<Client, Failure> {
         let endpoints = self.endpoints().await?;
         self.check()?;
         self.client_at(&endpoints).await
     }
 
     /// Like `client`, for a command that runs for long, and repeats calls that break.
-    pub(crate) async fn monitored_client(&self) -> Result<Client, Failure> {
+    pub async fn monitored_client(&self) -> Result<Client, Failure> {
         let client = monitored(self.unconnected().await?);
         client.introduce().await.map_err(OpenError::Authentication)?;
         Ok(client)
     }
 
     /// A client of these servers that connects and logs in later.
-    pub(crate) async fn unconnected(&self) -> Result<Client, Failure> {
+    pub async fn unconnected(&self) -> Result<Client, Failure> {
         let (endpoints, reach) = (self.endpoints().await?, &self.globals.reach);
         self.check()?;
         Ok(Client::new(reach.connector()?, &endpoints, reach.identity()?, reach.limits())?)
     }
 
     /// The endpoints that the flags name.
-    pub(crate) async fn endpoints(&self) -> Result<Vec<String>, Failure> {
+    pub async fn endpoints(&self) -> Result<Vec<String>, Failure> {
         self.globals.reach.endpoints().await
     }
 
     /// Refuses invalid flags before any request is sent.
-    pub(crate) fn check(&self) -> Result<(), Failure> {
+    pub fn check(&self) -> Result<(), Failure> {
         if let Some(flag) = self.nameless {
             return Err(Failure::usage(format!("empty string is passed to --{flag} option")));
         }
@@ -138,7 +138,7 @@ impl Session {
     }
 
     /// Connects to other servers.
-    pub(crate) async fn client_at(&self, endpoints: &[String]) -> Result<Client, Failure> {
+    pub async fn client_at(&self, endpoints: &[String]) -> Result<Client, Failure> {
         let reach = &self.globals.reach;
         if self.identity.get().is_none() {
             // Cannot fail: the cell is empty, and there is no other thread.
@@ -152,7 +152,7 @@ impl Session {
     }
 
     /// Connects and sends one request.
-    pub(crate) async fn send<R: Rpc>(
+    pub async fn send<R: Rpc>(
         &self,
         within: Option<Duration>,
         request: &R,
@@ -161,11 +161,11 @@ impl Session {
     }
 
     /// The time limit of short commands.
-    pub(crate) fn within(&self) -> Option<Duration> {
+    pub fn within(&self) -> Option<Duration> {
         Some(self.globals.command_timeout)
     }
 
-    pub(crate) fn format(&self) -> Result<Format, Failure> {
+    pub fn format(&self) -> Result<Format, Failure> {
         Format::parse(&self.globals.write_out)
     }
 }

@@ -164,7 +164,7 @@ pub(crate) fn descendants() -> Vec<Pid> {
 
 /// Sends SIGTERM to the descendants whose turn it is, and waits for their end. A server stops its
 /// workers by itself, and needs the reader of its log to the last, so those wait for a later call.
-pub(crate) async fn terminate_next() {
+pub async fn terminate_next() {
     let tree = Tree::read();
     let is_reader = |it: &Status| it.is_reader(&tree.all);
     let mut signalled =
@@ -245,7 +245,7 @@ fn send(processes: &[Pid], signal: Signal) {
 
 /// Kills all descendants of this subreaper, and reaps them. Returns the raw status of `command`,
 /// which may be dying of an earlier signal.
-pub(crate) async fn kill_all(command: Option<Pid>) -> Option<i32> {
+pub async fn kill_all(command: Option<Pid>) -> Option<i32> {
     let mut found = None;
     let kill = async {
         while let Ok(ended) = wait(WaitOptions::NOHANG) {

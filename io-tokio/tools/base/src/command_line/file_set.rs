@@ -17,11 +17,11 @@ use quorate_io_tokio::disk::sync_folder;
 use tempfile::{Builder, TempPath};
 
 /// Why a file is not replaced.
-pub(crate) const EXISTS: &str = "it exists already, and is left as it is";
+pub const EXISTS: &str = "it exists already, and is left as it is";
 
 /// Files that are ready to be renamed. Dropping the set removes them.
 #[derive(Default)]
-pub(crate) struct FileSet(Vec<Change>);
+pub struct FileSet(Vec<Change>);
 
 struct Change {
     path: PathBuf,
@@ -32,14 +32,14 @@ struct Change {
 impl FileSet {
     /// Prepares a file. `mode` is that of a new one. One that is replaced keeps its owner and mode,
     /// since a running program must still read it.
-    pub(crate) fn add(&mut self, path: &Path, content: &[u8], mode: u32) -> Result<(), String> {
+    pub fn add(&mut self, path: &Path, content: &[u8], mode: u32) -> Result<(), String> {
         let change = Change::prepare(path, content, mode);
         self.0.push(change.map_err(|error| format!("{}: {error}", path.display()))?);
         Ok(())
     }
 
     /// Gives all files their names. A file that has appeared meanwhile is not replaced.
-    pub(crate) fn commit(self) -> Result<(), String> {
+    pub fn commit(self) -> Result<(), String> {
         let mut done = Vec::new();
         for Change { path, new, old } in self.0 {
             let renamed = match old {

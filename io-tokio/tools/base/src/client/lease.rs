@@ -10,14 +10,14 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::{CallError, Calls as _, Client, RETRY_PAUSE, Rpc, is_transient};
 
 /// Renewals per TTL of a lease.
-pub(crate) const RENEWALS_PER_TTL: u32 = 3;
+pub const RENEWALS_PER_TTL: u32 = 3;
 /// Shortest time that a member gets for a renewal.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// A holder gives up this part of the TTL early, so that it can stop before the next one begins.
 const MARGIN_DIVISOR: u32 = 20;
 
 /// Renews one lease.
-pub(crate) struct Keeper<'a> {
+pub struct Keeper<'a> {
     client: &'a Client,
     id: i64,
     /// The TTL in the server's last answer.
@@ -28,7 +28,7 @@ pub(crate) struct Keeper<'a> {
 
 impl<'a> Keeper<'a> {
     /// Takes over a lease that exists. The first renewal tells its TTL.
-    pub(crate) fn of(client: &'a Client, id: i64) -> Self {
+    pub fn of(client: &'a Client, id: i64) -> Self {
         Self { client, id, ttl: Duration::ZERO, renewed: Instant::now() }
     }
 
@@ -44,7 +44,7 @@ impl<'a> Keeper<'a> {
     }
 
     /// Grants a lease, and waits with it for a lock or an election. Returns `None` if it expires.
-    pub(crate) async fn acquire<R: Rpc>(
+    pub async fn acquire<R: Rpc>(
         client: &'a Client,
         ttl: i64,
         request: impl Fn(i64) -> R,
@@ -68,7 +68,7 @@ impl<'a> Keeper<'a> {
     }
 
     /// Renews the lease, through any outage. Returns `None` if it has expired or was revoked.
-    pub(crate) async fn renew(&mut self) -> Result<Option<LeaseKeepAliveResponse>, CallError> {
+    pub async fn renew(&mut self) -> Result<Option<LeaseKeepAliveResponse>, CallError> {
         // A member that hangs must leave time to renew the lease at another.
         let is_limited = !self.ttl.is_zero() && self.client.endpoints().count() > 1;
         let within = is_limited.then_some((self.ttl / RENEWALS_PER_TTL).max(ATTEMPT_MIN));
@@ -84,7 +84,7 @@ impl<'a> Keeper<'a> {
     }
 
     /// Waits until the next renewal is due.
-    pub(crate) async fn pause(&self) {
+    pub async fn pause(&self) {
         sleep_until(self.renewed + self.ttl / RENEWALS_PER_TTL).await;
     }
 
@@ -94,7 +94,7 @@ impl<'a> Keeper<'a> {
 
     /// Keeps the lease alive; returns before it can expire, or after it was revoked. It may be
     /// cancelled.
-    pub(crate) async fn keep(&mut self) {
+    pub async fn keep(&mut self) {
         while Instant::now() < self.gives_up_at() {
             self.pause().await;
             if let Ok(Err(_)) = timeout_at(self.gives_up_at(), self.renew()).await {

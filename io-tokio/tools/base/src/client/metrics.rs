@@ -9,7 +9,7 @@ const PAGE_BYTES_MAX: usize = 16 << 20;
 
 /// The samples of a metrics page.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Page(Vec<Sample>);
+pub struct Page(Vec<Sample>);
 
 #[derive(Clone, Debug, PartialEq)]
 struct Sample {
@@ -19,7 +19,7 @@ struct Sample {
 }
 
 /// Fetches the metrics of an endpoint.
-pub(super) async fn fetch(
+pub async fn fetch(
     connector: &Connector,
     endpoint: &str,
     within: Duration,
@@ -31,18 +31,18 @@ pub(super) async fn fetch(
 }
 
 impl Page {
-    pub(super) fn parse(text: &str) -> Self {
+    pub fn parse(text: &str) -> Self {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         Self(lines.filter_map(parse_line).collect())
     }
 
     /// The sum of all samples with this name.
-    pub(super) fn sum(&self, name: &str) -> f64 {
+    pub fn sum(&self, name: &str) -> f64 {
         self.sum_where(name, "")
     }
 
     /// The sum of the samples with this name whose labels contain `label`.
-    pub(super) fn sum_where(&self, name: &str, label: &str) -> f64 {
+    pub fn sum_where(&self, name: &str, label: &str) -> f64 {
         let of_name = |sample: &&Sample| sample.name == name && sample.labels.contains(label);
         // `sum` would return -0.0 for no samples.
         self.0.iter().filter(of_name).fold(0.0, |sum, sample| sum + sample.value)

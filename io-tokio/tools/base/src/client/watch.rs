@@ -1,6 +1,6 @@
 //! Watches: the requests of a stream, and a follower that survives the loss of a server.
 //!
-//! The registry and the load generator use only [`Requests`]. The registry lists again where a
+//! The registry and the load generator use only `Requests`. The registry lists again where a
 //! follower would resume, and the load generator counts a broken stream as an error.
 
 use std::cell::RefCell;
@@ -58,11 +58,11 @@ fn has_stale_token(answer: &WatchResponse) -> bool {
 
 /// Sends progress requests to a follower's watch, also after it has resumed.
 #[derive(Clone, Default)]
-pub(crate) struct Progress(Rc<RefCell<Option<Requests>>>);
+pub struct Progress(Rc<RefCell<Option<Requests>>>);
 
 impl Progress {
     /// Requests a progress notification, if the watch is connected.
-    pub(crate) async fn request(&self) {
+    pub async fn request(&self) {
         let requests = self.0.borrow().clone();
         if let Some(requests) = requests {
             let _ = requests.0.send(progress()).await;
@@ -72,7 +72,7 @@ impl Progress {
 
 /// Follows a watch until the server cancels it. If the connection breaks or the member loses its
 /// leader, the watch resumes on the next server that answers, without missing or repeating events.
-pub(crate) struct Follower<'a> {
+pub struct Follower<'a> {
     client: &'a Client,
     /// The request to resume with.
     create: WatchCreateRequest,
@@ -84,12 +84,12 @@ pub(crate) struct Follower<'a> {
 }
 
 impl<'a> Follower<'a> {
-    pub(crate) fn new(client: &'a Client, create: WatchCreateRequest, progress: Progress) -> Self {
+    pub fn new(client: &'a Client, create: WatchCreateRequest, progress: Progress) -> Self {
         Self { client, create, connection: None, answers: None, may_log_in: false, progress }
     }
 
     /// Waits for the next answer: events, progress or a cancellation.
-    pub(crate) async fn next(&mut self) -> Result<WatchResponse, CallError> {
+    pub async fn next(&mut self) -> Result<WatchResponse, CallError> {
         loop {
             let connection = match &self.connection {
                 Some(connection) => connection.clone(),

@@ -1,4 +1,5 @@
 //! Knows for each request its method, and whether it may be sent twice.
+#![allow(async_fn_in_trait, reason = "the tools make these calls on one thread")]
 
 use std::time::Duration;
 
@@ -21,16 +22,16 @@ use tonic::{Code, Request, Response, Status};
 use super::{CallError, Client, Connection, Repeat};
 
 /// Pause before a long-running tool repeats a call, or resumes a stream.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Whether a member has failed or stopped, so that a later attempt may succeed.
-pub(crate) fn is_transient(error: &CallError) -> bool {
+pub fn is_transient(error: &CallError) -> bool {
     let CallError::Refused(status) = error else { return true };
     [Code::Unavailable, Code::Cancelled, Code::DeadlineExceeded].contains(&status.code())
 }
 
 /// A request that has one answer.
-pub(crate) trait Rpc: Message + Sized {
+pub trait Rpc: Message + Sized {
     type Response: Message + Default;
     const PATH: &str;
     const REPEAT: Repeat;
@@ -42,7 +43,7 @@ pub(crate) trait Rpc: Message + Sized {
 }
 
 /// Sends requests through a client, each with a time limit or without.
-pub(crate) trait Calls {
+pub trait Calls {
     /// Sends a request, and repeats it after a lost connection if `repeat` allows that.
     async fn send_as<R: Rpc>(
         &self,

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use quorate_io_tokio::disk::sync_folder;
 
 /// The unfinished file of a snapshot, removed when dropped. Errors have etcdctl's words.
-pub(crate) struct PartFile {
+pub struct PartFile {
     path: PathBuf,
     part: PathBuf,
     file: File,
@@ -16,7 +16,7 @@ pub(crate) struct PartFile {
 
 impl PartFile {
     /// Creates the unfinished file, which only its owner can read.
-    pub(crate) fn create(path: &Path) -> Result<Self, String> {
+    pub fn create(path: &Path) -> Result<Self, String> {
         // The complete file would take the place of a pipe or a device.
         if fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir()) {
             return Err(format!("{} is no regular file; name one", path.display()));
@@ -39,13 +39,13 @@ impl PartFile {
     }
 
     /// Appends bytes.
-    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
         let written = self.file.write_all(bytes);
         written.map_err(|error| format!("could not write snapshot: {}", plain(&error)))
     }
 
     /// Makes the file durable, and gives it its name.
-    pub(crate) fn complete(self) -> Result<(), String> {
+    pub fn complete(self) -> Result<(), String> {
         let synced = self.file.sync_all();
         synced.map_err(|error| format!("could not fsync snapshot: {}", plain(&error)))?;
         fs::rename(&self.part, &self.path).map_err(|error| {

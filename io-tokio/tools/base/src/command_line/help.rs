@@ -28,32 +28,32 @@ const NAME_WIDTH_MIN: usize = 11;
 const TYPOS_MAX: usize = 2;
 
 /// A title, and the commands listed under it.
-pub(crate) type Group = (&'static str, &'static [&'static str]);
+pub type Group = (&'static str, &'static [&'static str]);
 
 /// The help of a tool.
-pub(crate) struct Manual<'a> {
+pub struct Manual<'a> {
     /// The tool's root command, with Go's rules for flags.
-    pub(crate) root: &'a Command,
+    pub root: &'a Command,
     /// How its commands are grouped.
-    pub(crate) groups: &'a [Group],
+    pub groups: &'a [Group],
     /// The last line of every help text.
-    pub(crate) footer: String,
+    pub footer: String,
 }
 
 /// The output of a call that only prints text: help, or a usage error.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Reply {
+pub struct Reply {
     /// To standard output.
-    pub(crate) out: String,
+    pub out: String,
     /// To standard error.
-    pub(crate) err: String,
+    pub err: String,
     /// The exit code.
-    pub(crate) code: u8,
+    pub code: u8,
 }
 
 impl Reply {
     /// Prints it and returns the exit code.
-    pub(crate) fn print(&self) -> ExitCode {
+    pub fn print(&self) -> ExitCode {
         eprint!("{}", self.err);
         match super::print(self.out.as_bytes()) {
             Ok(()) => ExitCode::from(self.code),
@@ -64,7 +64,7 @@ impl Reply {
 
 impl Manual<'_> {
     /// Follows words through the subcommands; the path begins with the tool itself.
-    pub(crate) fn locate(&self, words: &[OsString]) -> Vec<&Command> {
+    pub fn locate(&self, words: &[OsString]) -> Vec<&Command> {
         let mut path = vec![self.root];
         let mut words = words.iter().map(|word| word.to_string_lossy());
         while let Some(word) = words.next() {
@@ -86,7 +86,7 @@ impl Manual<'_> {
     }
 
     /// The help text of a command.
-    pub(crate) fn help(&self, path: &[&Command]) -> String {
+    pub fn help(&self, path: &[&Command]) -> String {
         let command = path[path.len() - 1];
         let about = command.get_long_about().or_else(|| command.get_about());
         let about = about.map(ToString::to_string).unwrap_or_default();
@@ -94,7 +94,7 @@ impl Manual<'_> {
     }
 
     /// The usage part of a help text.
-    pub(crate) fn usage(&self, path: &[&Command]) -> String {
+    pub fn usage(&self, path: &[&Command]) -> String {
         let (command, name) = (path[path.len() - 1], shown(path));
         let mut text = "Usage:".to_owned();
         if command.has_subcommands() {
@@ -154,12 +154,12 @@ impl Manual<'_> {
     }
 
     /// The list of global flags.
-    pub(crate) fn options(&self) -> String {
+    pub fn options(&self) -> String {
         lines(self.root.get_arguments().filter(|arg| is_shown(arg)).collect(), None)
     }
 
     /// The reply to words that cannot be parsed.
-    pub(crate) fn complain(&self, words: &[OsString], error: &clap::Error) -> Reply {
+    pub fn complain(&self, words: &[OsString], error: &clap::Error) -> Reply {
         let path = self.locate(words);
         let is_unknown_command = error.kind() == ErrorKind::InvalidSubcommand;
         if is_unknown_command && path.len() > 1 {
@@ -229,7 +229,7 @@ fn asks_for_help(words: &[OsString]) -> bool {
 }
 
 /// Says why words cannot be parsed, except for errors in a flag's value.
-pub(crate) fn unreadable(words: &[OsString], error: &clap::Error) -> String {
+pub fn unreadable(words: &[OsString], error: &clap::Error) -> String {
     match error.kind() {
         ErrorKind::UnknownArgument => unknown_flag(words, &context(error, ContextKind::InvalidArg)),
         _ => error.to_string().lines().next().unwrap_or_default().replace("error: ", ""),

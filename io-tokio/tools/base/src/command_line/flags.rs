@@ -17,7 +17,7 @@ use super::quote::quote;
 
 /// The operands of a command without flags. Its usage shows none unless it has [`Usage::operands`].
 #[derive(Args, Debug)]
-pub(crate) struct Operands {
+pub struct Operands {
     #[arg(value_name = "")]
     operands: Vec<OsString>,
 }
@@ -31,7 +31,7 @@ impl std::ops::Deref for Operands {
 }
 
 /// Provides the attribute `#[command(operands = "<name>")]`.
-pub(crate) trait Usage {
+pub trait Usage {
     /// Sets how the usage shows the command's [`Operands`].
     fn operands(self, shown: &'static str) -> Self;
 }
@@ -43,7 +43,7 @@ impl Usage for Command {
 }
 
 /// Parses words by Go's rules; the first word is the tool's name.
-pub(crate) fn parse<T: Parser>(words: &[impl AsRef<std::ffi::OsStr>]) -> Result<T, clap::Error> {
+pub fn parse<T: Parser>(words: &[impl AsRef<std::ffi::OsStr>]) -> Result<T, clap::Error> {
     let words: Vec<OsString> = words.iter().map(|word| word.as_ref().into()).collect();
     let command = as_go(T::command());
     let words = behind_commands(&command, &words);
@@ -52,7 +52,7 @@ pub(crate) fn parse<T: Parser>(words: &[impl AsRef<std::ffi::OsStr>]) -> Result<
 
 /// Moves flags that a command does not know behind its subcommand: `gateway --endpoints=a start`
 /// becomes `gateway start --endpoints=a`. The first word is the tool's name.
-pub(crate) fn behind_commands(mut command: &Command, words: &[OsString]) -> Vec<OsString> {
+pub fn behind_commands(mut command: &Command, words: &[OsString]) -> Vec<OsString> {
     let (mut before, mut behind) = (Vec::new(), Vec::new());
     let mut rest = words.iter();
     before.extend(rest.next());
@@ -83,7 +83,7 @@ fn find<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
 }
 
 /// Prints a parse error or the requested help, and returns the exit code.
-pub(crate) fn print_usage(error: &clap::Error) -> ExitCode {
+pub fn print_usage(error: &clap::Error) -> ExitCode {
     // A closed output cannot be reported anywhere.
     let _ = error.print();
     match error.kind() {
@@ -95,7 +95,7 @@ pub(crate) fn print_usage(error: &clap::Error) -> ExitCode {
 }
 
 /// Applies Go's rules to the flags of a command and of all its subcommands.
-pub(crate) fn as_go(command: Command) -> Command {
+pub fn as_go(command: Command) -> Command {
     command.args_override_self(true).mut_args(arg_as_go).mut_subcommands(as_go)
 }
 
@@ -138,7 +138,7 @@ pub(crate) fn kind(arg: &Arg) -> &'static str {
 }
 
 /// Parses a duration such as `1m30s` or `7d`.
-pub(crate) fn duration(word: &str) -> Result<Duration, String> {
+pub fn duration(word: &str) -> Result<Duration, String> {
     parse_duration_with_days(word).ok_or_else(|| {
         let is_number = |c: char| c.is_ascii_digit() || c == '.';
         let after = word.trim_start_matches(is_number);
@@ -167,7 +167,7 @@ fn integer(word: &str) -> Result<i64, String> {
 }
 
 /// Parses a number with an optional sign.
-pub(crate) fn signed(
+pub fn signed(
     word: &str,
     magnitude: impl FnOnce(&str) -> Result<u64, &'static str>,
 ) -> Result<i64, String> {
@@ -203,7 +203,7 @@ fn magnitude(digits: &str) -> Result<u64, &'static str> {
 }
 
 /// Parses a number without a sign.
-pub(crate) fn number(digits: &str, radix: u32) -> Result<u64, &'static str> {
+pub fn number(digits: &str, radix: u32) -> Result<u64, &'static str> {
     if digits.is_empty() || !digits.chars().all(|c| c.is_digit(radix)) {
         return Err("invalid syntax");
     }
@@ -211,7 +211,7 @@ pub(crate) fn number(digits: &str, radix: u32) -> Result<u64, &'static str> {
 }
 
 /// Formats an error of Go's `strconv`.
-pub(crate) fn strconv_error(function: &str, word: &str, why: &str) -> String {
+pub fn strconv_error(function: &str, word: &str, why: &str) -> String {
     format!("strconv.{function}: parsing {}: {why}", quote(word.as_bytes()))
 }
 
