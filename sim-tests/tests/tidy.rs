@@ -77,7 +77,7 @@ fn scripts_and_guide_run_tests_that_exist() {
     const OF_OTHER_PACKAGES: [&str; 3] = ["accounts", "cli", "shell"];
     let root = root();
     let read = |path: &str| std::fs::read_to_string(root.join(path)).expect("people write text");
-    let modules = read("io-tokio/program/tests/acceptance/main.rs");
+    let modules = read("io-tokio/program/tests/acceptance/lib.rs");
     for path in [".ci/run", ".ci/nightly", "CONTRIBUTING.md"] {
         let text = read(path);
         let words = text.split([' ', '`', '\n']);

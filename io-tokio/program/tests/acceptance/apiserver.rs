@@ -14,7 +14,7 @@ use crate::support::{go, program};
 const MODULE: &str = "k8s.io/apiserver@v0.37.2";
 
 #[test]
-#[ignore = "takes minutes to build and run: .ci/nightly does that"]
+#[ignore = "takes minutes to build and run: .ci/release does that"]
 fn kubernetes_storage_tests_pass() {
     let module = go::module(MODULE, &go::Changes::default());
     let storage = module.join("pkg/storage");

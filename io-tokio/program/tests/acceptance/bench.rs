@@ -9,6 +9,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 
+use crate::linked;
 use crate::support::following::Following;
 use crate::support::secured::{Pki, flag};
 use crate::support::{self, Cluster, Stopwatch, free_addr};
@@ -17,7 +18,7 @@ use crate::support::{self, Cluster, Stopwatch, free_addr};
 const PATIENT: &str = "--dial-timeout=3m";
 
 fn bench(words: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(linked().program);
     command.arg("bench").args(words).stdin(Stdio::null());
     command
 }
@@ -313,7 +314,7 @@ fn tls_and_password_flags_work_as_in_ctl() {
     ];
     let shown: Vec<&str> = shown.iter().map(String::as_str).collect();
     let ctl = |words: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(linked().program);
         support::go::run(command.arg("ctl").args(words).args(&shown).arg(PATIENT));
     };
     ctl(&["user", "add", "root:rpw"]);
@@ -364,7 +365,7 @@ fn failover_has_its_own_members_and_leaves_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let json = folder.path().join("report.json");
     let mut command = Command::new("nohup");
-    command.args([env!("CARGO_BIN_EXE_quorate"), "bench", "failover", "--trials=1"]);
+    command.args([linked().program, "bench", "failover", "--trials=1"]);
     command.arg("--server-flag=--election-timeout=5000").arg("--json").arg(&json);
     command.env("ETCD_WAL_DIR", folder.path().join("wal"));
     let running = start_failover(command, folder.path());

@@ -17,6 +17,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
+use crate::linked;
 use crate::support::background::repeat_during;
 use crate::support::browser::{Browser, are_pictures_wanted, keep_picture};
 use crate::support::terminal::Terminal;
@@ -332,7 +333,7 @@ fn top_shows_a_cluster_on_a_terminal() {
     let (cluster, _) = start(3);
     let first = cluster.members[0].client;
     fill(first);
-    let program = env!("CARGO_BIN_EXE_quorate");
+    let program = linked().program;
     let line = format!("{program} ctl --endpoints={} top --interval=1s", cluster.endpoints());
     let terminal = Terminal::run(20, 112, &line);
     let is_written_to = || {

@@ -18,6 +18,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::linked;
 use crate::support::ctl::{find_newest, long_timeouts};
 use crate::support::following::Following;
 use crate::support::lines::{self, Line, Names};
@@ -72,7 +73,7 @@ impl Side {
             Some(tool) => tool.to_owned(),
             None => {
                 let named = dir.path().join("etcdctl");
-                std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_quorate"), &named).expect("a link");
+                std::os::unix::fs::symlink(linked().program, &named).expect("a link");
                 named
             }
         };

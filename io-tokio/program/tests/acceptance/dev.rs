@@ -8,11 +8,10 @@ use std::process::{Command, Output, Stdio};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::linked;
 use crate::support::following::Following;
 use crate::support::wire::Exchange;
 use crate::support::{is_quick, number_from, wait_for};
-
-const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// The temporary folder of a test. Its processes are known by having it in their environment.
 struct Sandbox(TempDir);
@@ -29,7 +28,7 @@ impl Sandbox {
     }
 
     fn dev(&self, words: &[&str]) -> Command {
-        self.command(QUORATE, &[&["dev"], words].concat())
+        self.command(linked().program, &[&["dev"], words].concat())
     }
 
     /// Runs `quorate dev`, which must have cleaned up when it ends.
@@ -111,7 +110,9 @@ fn without_a_command_it_serves_until_a_signal() {
     let mut dev = Following::start(sandbox.dev(&["--json"]));
     let announced: serde_json::Value = serde_json::from_str(&dev.next_lines(1)[0]).unwrap();
     let endpoint = announced["endpoints"][0].as_str().unwrap();
-    let put = sandbox.command(QUORATE, &["ctl", "--endpoints", endpoint, "put", "a", "1"]).output();
+    let put = sandbox
+        .command(linked().program, &["ctl", "--endpoints", endpoint, "put", "a", "1"])
+        .output();
     assert_eq!(text(&put.unwrap().stdout), "OK\n");
     let console = announced["console"].as_str().unwrap().strip_prefix("http://").unwrap();
     let (host, path) = console.split_once('/').unwrap();
@@ -129,7 +130,7 @@ fn nothing_is_left_when_it_or_its_parent_is_killed() {
     for kill in ["kill -9 $PPID", "kill -9 0", "kill -9 $0", "kill $PPID"] {
         let sandbox = Sandbox::new();
         let script = format!("\"$0\" dev -- sh -c 'echo runs; {kill}; exec sleep 999' $$; true");
-        let parent = Following::start(sandbox.command("sh", &["-c", &script, QUORATE]));
+        let parent = Following::start(sandbox.command("sh", &["-c", &script, linked().program]));
         assert_eq!(parent.next_lines(1), ["runs"]);
         sandbox.wait_until_empty();
     }

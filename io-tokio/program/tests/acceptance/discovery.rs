@@ -4,6 +4,7 @@
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use crate::linked;
 use crate::support::api::agreed_state;
 use crate::support::dns::NameServer;
 use crate::support::pki::CertificateSpec;
@@ -136,7 +137,7 @@ fn ports(members: &[Member], port: impl Fn(&Member) -> u16) -> Vec<u16> {
 
 /// Runs the client tool with a domain.
 fn ctl(server: &NameServer, env: &[(String, String)], words: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(linked().program);
     let timeouts = ["dial", "command"].map(|it| format!("--{it}-timeout={}s", DEADLINE.as_secs()));
     command.args(["ctl", "-d", "example.test"]).args(timeouts).args(words);
     command.envs([server.variable()]).envs(env.iter().cloned()).output().expect("the tool runs")

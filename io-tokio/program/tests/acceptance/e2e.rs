@@ -115,19 +115,19 @@ fn assert_passes(package: &str, some: &str) {
 /// Members are killed, isolated and replaced under load. etcd's checkers then compare what clients
 /// and watchers saw with each other, and with the requests in every member's log.
 #[test]
-#[ignore = "takes minutes to build and run: .ci/nightly does that"]
+#[ignore = "takes minutes to build and run: .ci/release does that"]
 fn robustness_tests_of_etcd_pass() {
     assert_passes("robustness", "^TestRobustnessExploratory$/^Kubernetes/^ClusterOfSize3$");
 }
 
 #[test]
-#[ignore = "takes minutes to build and run: .ci/nightly does that"]
+#[ignore = "takes minutes to build and run: .ci/release does that"]
 fn common_tests_of_etcd_pass() {
     assert_passes("common", "^Test(KVPut|Txn|Role|Watch)");
 }
 
 #[test]
-#[ignore = "takes minutes to build and run: .ci/nightly does that"]
+#[ignore = "takes minutes to build and run: .ci/release does that"]
 fn e2e_tests_of_etcd_pass() {
     assert_passes(
         "e2e",

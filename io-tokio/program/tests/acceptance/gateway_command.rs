@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::lasting_tools;
+use crate::linked;
 use crate::members::{change, dismiss, grow};
 use crate::support::ctl::Ctl;
 use crate::support::dns::NameServer;
@@ -25,7 +26,7 @@ struct Relay {
 impl Relay {
     /// Starts a gateway with these flags, and waits until it is ready.
     fn start(flags: &[String], server: Option<&NameServer>) -> Self {
-        let (addr, mut command) = (free_addr(), Command::new(env!("CARGO_BIN_EXE_quorate")));
+        let (addr, mut command) = (free_addr(), Command::new(linked().program));
         command.args(["gateway", "start"]).arg(format!("--listen-addr={addr}")).args(flags);
         command.envs(server.map(NameServer::variable));
         let process = Following::start(command);
@@ -150,7 +151,7 @@ fn members_from_srv_records_need_certificate_of_the_domain() {
 
 /// The exit code and message for invalid arguments.
 fn refusal(words: &[&str], server: &NameServer) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(linked().program);
     command.arg("gateway").args(words).envs([server.variable()]);
     let output = command.output().expect("it runs");
     let printed = [output.stdout, output.stderr].concat();

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::linked;
 use crate::members::add_learner;
 use crate::support::api::leader_of;
 use crate::support::ctl::{Ctl, long_timeouts};
 use crate::support::following::Following;
 use crate::support::{Cluster, Member, Options, free_addr, wait_for};
-
-const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 fn start(program: &str, endpoints: &str, words: &[&str]) -> Following {
     let mut command = Command::new(program);
@@ -21,13 +20,13 @@ fn start(program: &str, endpoints: &str, words: &[&str]) -> Following {
 
 /// Starts `quorate ctl`. No ping ends its connection to a frozen member.
 pub(crate) fn ctl(endpoints: &str, words: &[&str]) -> Following {
-    start(QUORATE, endpoints, &[&["ctl", "--keepalive-time=1h"], words].concat())
+    start(linked().program, endpoints, &[&["ctl", "--keepalive-time=1h"], words].concat())
 }
 
 fn start_proxy(endpoints: &str) -> (Following, String) {
     let address = free_addr().to_string();
     let words = ["grpc-proxy", "start", "--endpoints", endpoints, "--listen-addr", &address];
-    (start(QUORATE, "", &words), address)
+    (start(linked().program, "", &words), address)
 }
 
 #[test]
@@ -124,7 +123,7 @@ fn lock_leaves_no_process_of_its_command_behind() {
     let url = cluster.endpoints();
     for signal in [Signal::TERM, Signal::KILL] {
         let script = "echo $$; exec \"$0\" ctl lock $$ --ttl=600 -- sh -c 'sleep 999 & echo; wait'";
-        let lock = start("sh", &url, &["-c", script, QUORATE]);
+        let lock = start("sh", &url, &["-c", script, linked().program]);
         let id = Pid::from_raw(lock.next_lines(2)[0].parse().unwrap()).unwrap();
         kill_process(id, signal).unwrap();
         // The output ends with the last process.
@@ -141,9 +140,9 @@ fn lock_leaves_no_process_of_its_command_behind() {
 #[test]
 fn tools_and_their_commands_ignore_sighup_under_nohup() {
     let words = [
-        &[QUORATE, "dev", "--"][..],
-        &[QUORATE, "ctl", "lock", "l", "--ttl=600", "--"],
-        &[QUORATE, "register", "web.example.test", "127.0.0.1:1", "--"],
+        &[linked().program, "dev", "--"][..],
+        &[linked().program, "ctl", "lock", "l", "--ttl=600", "--"],
+        &[linked().program, "register", "web.example.test", "127.0.0.1:1", "--"],
         &["sh", "-c", "kill -HUP $$; echo alive; exec sleep 999"],
     ];
     let tools = start("nohup", "", &words.concat());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 use log::LevelFilter;
-use quorate::{Builder, Cluster, Error, Server, Stopped};
+use quorate_io_tokio::embed::{Builder, Cluster, Error, Server, Stopped};
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{MemberRemoveRequest, PutRequest, RangeRequest};

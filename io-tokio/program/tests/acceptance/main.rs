@@ -1,98 +1,37 @@
-//! Acceptance tests with real processes: users, operators, clients and failures.
-//!
-//! All parts are one program, so that shared code is built once and the parts run concurrently. To
-//! run one part: `cargo test -p quorate --test acceptance kill::`.
-#![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
+//! Runs the acceptance tests of `lib.rs`, and gives them all that changes with a commit, a tool or
+//! an oracle. To run one part: `cargo test -p quorate --test acceptance kill::`.
 
-#[macro_use]
-extern crate quorate_test_harness;
+use std::io;
 
-mod admin_commands;
-mod adopt;
-mod advice;
-mod apiserver;
-mod audit;
-mod auth;
-mod auth_matrix;
-mod auth_table;
-mod authority_header;
-mod backup;
-mod bench;
-mod bit_rot;
-mod compat;
-mod configuration;
-mod console;
-mod corruption;
-mod ctl;
-mod data_dirs;
-mod deployments;
-mod dev;
-mod discovery;
-mod disk_space;
-mod e2e;
-mod etcd_log_replay;
-mod etcdctl;
-mod examples;
-mod failover;
-mod gateway;
-mod gateway_command;
-mod go_client;
-mod guides;
-mod harness;
-mod http;
-mod hung_disk;
-mod interrupted_tools;
-mod join;
-mod kill;
-mod lasting_tools;
-mod leases;
-mod library;
-mod limits;
-mod locks_and_elections;
-mod log_lines;
-mod lost_disk;
-mod lost_quorum;
-mod maintenance;
-mod members;
-mod metrics;
-mod migration;
-mod mistaken_starts;
-mod mixed;
-mod network;
-mod node_client;
-mod operator_mistakes;
-mod packaging;
-mod panics;
-mod peer_addresses;
-mod peer_network;
-mod process_environment;
-mod proxy;
-mod python;
-mod random_faults;
-mod range_stream;
-mod recording;
-mod registry;
-mod released;
-mod restart;
-mod rust_client;
-mod scripted_member;
-mod secured_cluster;
-mod slow_clients;
-mod snapshot;
-mod support;
-mod tls;
-mod tracing;
-mod trusted_ca;
-mod unfit_members;
-mod untrusted_clients;
-mod upgrade;
-mod usage;
-mod usage_commands;
-mod wal_interop;
-mod write_responses;
-
-use quorate_test_support::faulty_fs;
+use quorate_acceptance::{CheckedRecording, Linked};
+use quorate_io_sim::world::recording::Recording;
+use quorate_sim_tests::model::Settings;
+use quorate_sim_tests::recorded::Checker;
+use quorate_sim_tests::{history, oracle};
 
 fn main() {
-    quorate_test_harness::run_after(support::builds::build_for);
+    quorate_acceptance::run(Linked {
+        program: env!("CARGO_BIN_EXE_quorate"),
+        commit: env!("QUORATE_COMMIT"),
+        kept_files: env!("CARGO_TARGET_TMPDIR"),
+        check_history,
+        check_recording,
+    });
+}
+
+fn check_history(lines: &str) -> Result<(), String> {
+    let history = history::read(lines.as_bytes()).expect("a history as the checker reads it");
+    oracle::check_history(&history, Settings::default()).map_err(|violation| violation.what)
+}
+
+fn check_recording(recording: &Recording) -> io::Result<CheckedRecording> {
+    let (mut segments, mut checker) = (Vec::new(), Checker::new(usize::MAX, true));
+    recording.replay_with(20, &mut checker, &mut |segment| segments.push(segment))?;
+    let verdict = checker.finish();
+    Ok(CheckedRecording {
+        segments,
+        entries: verdict.checked,
+        failure: verdict.summary().map(|summary| summary.to_string()),
+        draw: Box::new(move || verdict.draw(String::new())),
+    })
 }

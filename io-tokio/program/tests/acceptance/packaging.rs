@@ -15,6 +15,7 @@ use quorate_proto::etcdserverpb::{AlarmRequest, AlarmType};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::linked;
 use crate::support::api::Api;
 use crate::support::following::Following;
 use crate::support::wire::get;
@@ -200,7 +201,7 @@ fn member_starts_with_the_packaged_configuration() {
         + &format!("listen-client-urls: http://{client}\nlisten-peer-urls: http://{peer}\n");
     let path = dir.path().join("quorate.yaml");
     fs::write(&path, config).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(linked().program);
     command.arg("--config-file").arg(&path);
     let (_member, api) = (Following::start(command), Api::new(client));
     wait_for("a member", || api.put("a", b"1".to_vec()).is_ok());
@@ -210,7 +211,7 @@ fn member_starts_with_the_packaged_configuration() {
 #[test]
 fn the_manifest_fits_the_program() {
     let manifest = read("kubernetes/quorate.yaml");
-    let help = run(Command::new(env!("CARGO_BIN_EXE_quorate")).arg("--help"));
+    let help = run(Command::new(linked().program).arg("--help"));
     let flags = manifest.lines().filter_map(|line| line.trim_start().strip_prefix("- --"));
     let flags: Vec<&str> = flags.map(|flag| flag.split('=').next().unwrap()).collect();
     assert!(flags.len() > 8, "{flags:?}");
@@ -245,7 +246,7 @@ fn examples_of_the_registry_fit_the_program() {
         // This variable conflicts with the flag, which is found after all arguments are parsed.
         let script = format!("ETCDCTL_DEBUG=true exec \"$0\" {line} --debug");
         let mut command = Command::new("sh");
-        let said = command.args(["-c", &script, env!("CARGO_BIN_EXE_quorate")]).output().unwrap();
+        let said = command.args(["-c", &script, linked().program]).output().unwrap();
         assert!(String::from_utf8_lossy(&said.stderr).contains("is shadowed"), "{line}: {said:?}");
     }
 }
@@ -268,7 +269,7 @@ fn pgo_workload_runs() {
     // These ports are below those of `free_addr`.
     let port = 10_000 + std::process::id() % 190 * 10;
     let mut load = Command::new(packaging().join("pgo/load"));
-    load.args([env!("CARGO_BIN_EXE_quorate"), "1000"]).env("PORT", port.to_string());
+    load.args([linked().program, "1000"]).env("PORT", port.to_string());
     let printed = run(&mut load);
     let once = printed.lines().filter(|line| line.contains(" --streams 100 ")).count();
     assert_eq!(once, 2, "on one member and on three: {printed}");
@@ -336,7 +337,7 @@ fn build_package(dir: &Path) -> String {
     fs::write(dir.join("cargo"), script).unwrap();
     fs::set_permissions(dir.join("cargo"), fs::Permissions::from_mode(0o755)).unwrap();
     let package = run(Command::new(packaging().join("debian/build"))
-        .arg(env!("CARGO_BIN_EXE_quorate"))
+        .arg(linked().program)
         .arg(dir)
         .env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap()))
         .env("CARGO_TARGET_DIR", dir.join("target"))

@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
+use crate::linked;
 use crate::support::ctl::Ctl;
 use crate::support::following::Following;
 use crate::support::round::{BURSTS, go_client};
@@ -26,7 +27,7 @@ impl Proxy {
     /// Starts a proxy of this program, or of Quorate, and waits until it is ready.
     fn start(program: Option<&Path>, flags: &[String]) -> Self {
         let (addr, dir) = (free_addr(), TempDir::new().expect("a temporary directory"));
-        let mut command = Command::new(program.unwrap_or(env!("CARGO_BIN_EXE_quorate").as_ref()));
+        let mut command = Command::new(program.unwrap_or(linked().program.as_ref()));
         command.args(["grpc-proxy", "start"]).arg(format!("--listen-addr={addr}")).args(flags);
         command.arg(format!("--advertise-client-url={addr}")).current_dir(&dir);
         let process = Following::start(command);
@@ -158,7 +159,7 @@ fn proxy_authenticates_its_clients() {
 
     // Every client of the proxy would be root.
     flags.extend([flag("cert", &pki.client.cert), flag("key", &pki.client.key)]);
-    let named = Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let named = Command::new(linked().program)
         .args(["grpc-proxy", "start", "--listen-addr=127.0.0.1:0"])
         .args(&flags)
         .output()

@@ -12,7 +12,6 @@ use quorate_core::recording::{
     FORMAT, RECORD_HEAD_BYTES, Records, Unreadable, header, record_head,
 };
 use quorate_io_sim::world::recording::{Difference, End, Origin, Recording, SegmentReport};
-use quorate_sim_tests::recorded::{Checker, Verdict};
 use rustix::process::Signal;
 
 use crate::support::api::{agreed_state, leader_of};
@@ -21,6 +20,7 @@ use crate::support::held::{Held, require_test_points};
 use crate::support::load::Load;
 use crate::support::offline::{ctl, ctl_all};
 use crate::support::{Cluster, Member, Options, assert_eventually, wait_for, wal};
+use crate::{CheckedRecording, linked};
 
 const SECRET: &[u8] = b"a value that nobody may read";
 
@@ -80,22 +80,18 @@ fn kill_when_recorded(cluster: &mut Cluster) {
 }
 
 /// Replays a recording under the oracles.
-fn replay_folder(folder: &Path) -> (Vec<SegmentReport>, Verdict) {
+fn replay_folder(folder: &Path) -> CheckedRecording {
     replay_recording(&Recording::open(folder).expect("a recording"))
 }
 
-fn replay_recording(recording: &Recording) -> (Vec<SegmentReport>, Verdict) {
-    let (mut segments, mut checker) = (Vec::new(), Checker::new(usize::MAX, true));
-    recording
-        .replay_with(20, &mut checker, &mut |segment| segments.push(segment))
-        .expect("a recording");
-    (segments, checker.finish())
+fn replay_recording(recording: &Recording) -> CheckedRecording {
+    (linked().check_recording)(recording).expect("a recording")
 }
 
 /// Replays a recording to which no oracle may object.
 fn replayed(folder: &Path) -> Vec<SegmentReport> {
-    let (segments, verdict) = replay_folder(folder);
-    assert!(verdict.failure.is_none(), "{:?}", verdict.failure);
+    let CheckedRecording { segments, failure, .. } = replay_folder(folder);
+    assert_eq!(failure, None);
     segments
 }
 
@@ -190,10 +186,10 @@ fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
     for member in 0..3 {
         let folder = folder(&cluster.members[member]);
         assert_eq!(contains(&folder, SECRET), !hashes_values);
-        let (segments, verdict) = replay_folder(&folder);
-        assert!(verdict.failure.is_none(), "{:?}", verdict.failure);
-        assert!(verdict.checked > 0, "member {member}: {segments:#?}");
-        assert!(verdict.draw(String::new()).contains(r#""applied":[["#), "member {member}");
+        let CheckedRecording { segments, entries, failure, draw } = replay_folder(&folder);
+        assert_eq!(failure, None);
+        assert!(entries > 0, "member {member}: {segments:#?}");
+        assert!(draw().contains(r#""applied":[["#), "member {member}");
         for segment in &segments {
             assert_eq!(segment.origin, Origin::Start, "member {member}: {segment:#?}");
             assert!(is_whole(segment), "member {member}: {segment:#?}");
@@ -235,7 +231,7 @@ fn long_recording_is_replayed_from_any_checkpoint() {
     assert!(segments.len() > 1);
     let split = |count| Recording::open(&folder).expect("a recording").split(count);
     let apart: Vec<_> =
-        split(segments.len()).iter().flat_map(|it| replay_recording(it).0).collect();
+        split(segments.len()).iter().flat_map(|it| replay_recording(it).segments).collect();
     assert!(apart.iter().all(is_whole) && apart[1].origin == Origin::Checkpoint, "{apart:#?}");
     assert!(apart.iter().map(|it| it.applied).eq(segments.iter().map(|it| it.applied)));
     fs::remove_file(file(&folder, 1, "inputs")).expect("a first segment");
@@ -268,11 +264,11 @@ fn oracles_accept_permission_errors() {
         cluster.members[0].start();
     }
     kill_when_recorded(&mut cluster);
-    let (_, verdict) = replay_folder(&folder(&cluster.members[0]));
-    assert!(verdict.failure.is_none() && verdict.checked > 16, "{:?}", verdict.failure);
+    let checked = replay_folder(&folder(&cluster.members[0]));
+    assert!(checked.failure.is_none() && checked.entries > 16, "{:?}", checked.failure);
 }
 
-/// Needs a build with the planted bugs, and this process for itself: `.ci/nightly` runs it.
+/// Needs a build with the planted bugs, and this process for itself: `.ci/release` runs it.
 #[cfg(planted)]
 #[test]
 fn a_planted_bug_of_the_server_is_reproduced() {
@@ -298,9 +294,9 @@ fn a_planted_bug_of_the_server_is_reproduced() {
     let folder = folder(&cluster.members[0]);
 
     choose(BUG);
-    let (segments, verdict) = replay_folder(&folder);
+    let CheckedRecording { segments, failure, .. } = replay_folder(&folder);
     assert!(segments.iter().all(is_whole), "the same code repeats the bug: {segments:#?}");
-    let summary = verdict.summary().expect("an oracle objects").to_string();
+    let summary = failure.expect("an oracle objects");
     println!("{summary}");
     assert!(summary.contains("put lock=held") && summary.contains("succeeded"), "{summary}");
 
@@ -349,7 +345,7 @@ fn differences_and_damage_are_located() {
     let file = Bytes::from(fs::read(&path).expect("a recording"));
     let end = |file: &[u8]| {
         fs::write(&path, file).expect("a file of ours");
-        replay_folder(&folder).0.remove(0).end
+        replay_folder(&folder).segments.remove(0).end
     };
     assert_eq!(end(&file), End::Equal);
 
@@ -374,7 +370,6 @@ fn differences_and_damage_are_located() {
     newer[12] += 1;
     fs::write(&path, newer).expect("a file of ours");
     let recording = Recording::open(&folder).expect("a recording");
-    let refused = recording.replay_with(0, &mut Checker::default(), &mut |_| {});
-    let refused = refused.expect_err("another format");
+    let refused = (linked().check_recording)(&recording).err().expect("another format");
     assert!(refused.to_string().contains(&format!("has format {}", FORMAT + 1)), "{refused}");
 }

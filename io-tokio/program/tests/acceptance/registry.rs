@@ -25,6 +25,7 @@ use domain::rdata::AllRecordData;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::linked;
 use crate::support::background::repeat_during;
 use crate::support::ctl::long_timeouts;
 use crate::support::following::Following;
@@ -55,7 +56,7 @@ impl Tools {
 
     /// The words of `line` are split at spaces, those of `more` are not.
     fn command(&self, line: &str, more: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut command = Command::new(linked().program);
         command.args(line.split_whitespace()).args(more).current_dir(&self.dir);
         command.envs(self.env.clone()).env("STATE_DIRECTORY", self.dir.path());
         command

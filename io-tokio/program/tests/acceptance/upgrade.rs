@@ -1,6 +1,6 @@
 //! Clusters of the last release are upgraded member by member, under a checked load.
 //!
-//! `QUORATE_MISTAKES_OLDER` names the program of that release. `.ci/nightly upgrade` builds it.
+//! `QUORATE_MISTAKES_OLDER` names the program of that release. `.ci/release upgrade` builds it.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

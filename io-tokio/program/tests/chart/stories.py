@@ -1,6 +1,6 @@
 """What happens to a release of the Helm chart: stories.py SERVER FOLDER [STORY...]
 
-`.ci/nightly chart` runs this in namespaces of its own, with the last release's chart in
+`.ci/release chart` runs this in namespaces of its own, with the last release's chart in
 FOLDER/released. The operator in these stories only runs Helm, and deletes volumes with their pods.
 """
 
@@ -288,7 +288,7 @@ def end_with_thread(failure: threading.ExceptHookArgs) -> None:
 
 
 def main() -> None:
-    assert os.getpid() == 1, "this changes addresses and mounts: run `.ci/nightly chart`"
+    assert os.getpid() == 1, "this changes addresses and mounts: run `.ci/release chart`"
     server, folder, *names = sys.argv[1:]
     stories = {story.__name__: story for story in STORIES}
     threading.excepthook = end_with_thread

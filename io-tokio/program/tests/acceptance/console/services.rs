@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use serde_json::{Value, json};
 
 use super::{HOSTILE, assert_fits_phone, call, call_as_page, put, set_up_users, start, start_with};
+use crate::linked;
 use crate::support::browser::{Browser, keep_picture};
 use crate::support::following::Following;
 use crate::support::{Cluster, assert_eventually, free_addr, wait_for};
@@ -205,7 +206,7 @@ fn real_discover_shows_other_formats_and_its_absence() {
     browser.open(&format!("http://{console}/console/#services"));
     let absent = format!("Cannot read the services from http://{http}: ");
     browser.wait_for_text("#service-wrong", &absent);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = Command::new(linked().program);
     command.args(["discover", "--zone=example.test", "--source=go-zero:user.rpc"]);
     command.args([format!("--listen-dns={}", free_addr()), format!("--listen-http={http}")]);
     command.env("ETCDCTL_ENDPOINTS", cluster.endpoints()).env("STATE_DIRECTORY", cluster.dir());

@@ -57,8 +57,12 @@ const CLIENTS: [(&str, &str, &str); 9] = [
     ("Python: `etcd3`", "python/requirements-etcd3.txt", "etcd3=="),
     ("Python: `etcd3gw`", "python/requirements.txt", "etcd3gw=="),
     ("Patroni", "python/requirements.txt", "patroni=="),
-    ("storage tests of Kubernetes' API server (nightly)", "apiserver.rs", "k8s.io/apiserver@"),
-    ("etcd's end-to-end tests (nightly)", "e2e.rs", "go.etcd.io/etcd/tests/v3@"),
+    (
+        "storage tests of Kubernetes' API server (before each release)",
+        "apiserver.rs",
+        "k8s.io/apiserver@",
+    ),
+    ("etcd's end-to-end tests (before each release)", "e2e.rs", "go.etcd.io/etcd/tests/v3@"),
 ];
 
 #[test]

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::PAGES;
 use super::page::{Block, blocks, read};
+use crate::linked;
 use crate::support::round::workspace;
 
 /// Pages for people who change Quorate. Their commands build and test it for minutes to hours, as
@@ -39,10 +40,10 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("docs/kubernetes.md", "kubeadm init", "kubeadm needs a node"),
     ("docs/kubernetes.md", "export ETCDCTL_", "needs a node; migration:: adopts such members"),
     ("docs/kubernetes.md", "# kubeadm-external.yaml", "kubeadm needs a node"),
-    ("docs/kubernetes.md", "quorate secret new", "needs Kubernetes; .ci/nightly chart has one"),
-    ("docs/kubernetes.md", "helm upgrade", "needs Kubernetes; .ci/nightly chart has one"),
-    ("docs/kubernetes.md", "kubectl exec", "needs Kubernetes; .ci/nightly chart has one"),
-    ("docs/kubernetes.md", "kubectl delete pvc", "needs Kubernetes; .ci/nightly chart has one"),
+    ("docs/kubernetes.md", "quorate secret new", "needs Kubernetes; .ci/release chart has one"),
+    ("docs/kubernetes.md", "helm upgrade", "needs Kubernetes; .ci/release chart has one"),
+    ("docs/kubernetes.md", "kubectl exec", "needs Kubernetes; .ci/release chart has one"),
+    ("docs/kubernetes.md", "kubectl delete pvc", "needs Kubernetes; .ci/release chart has one"),
     ("docs/resolvers.md", "# /etc/unbound/", "registry::resolvers:: runs it"),
     ("docs/resolvers.md", "# /etc/dnsmasq.d/", "registry::resolvers:: runs it"),
     ("docs/resolvers.md", "# /etc/bind/named.conf.options", "registry::resolvers:: runs it"),
@@ -190,7 +191,7 @@ const FOREIGN: &str = "--experimental- --resolver-prefix --resolver-ttl --patche
 /// What `quorate` prints with these arguments.
 pub(super) fn output(arguments: &str) -> String {
     let arguments = arguments.split_whitespace();
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate")).args(arguments).output().unwrap();
+    let output = Command::new(linked().program).args(arguments).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }

@@ -1,4 +1,4 @@
-//! The manifests of the Helm chart, and the commands of its jobs. `.ci/nightly chart` installs it.
+//! The manifests of the Helm chart, and the commands of its jobs. `.ci/release chart` installs it.
 
 use std::collections::BTreeSet;
 use std::fs;

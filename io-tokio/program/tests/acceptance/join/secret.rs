@@ -162,7 +162,7 @@ fn machines_join_with_certificates_of_their_own() {
 }
 
 #[test]
-#[ignore = "needs kube-apiserver: .ci/nightly installs it"]
+#[ignore = "needs kube-apiserver: .ci/release installs it"]
 fn kubernetes_api_server_works_with_issued_files_while_a_voter_is_replaced() {
     let program = workspace().join("target/kube-apiserver/bin/kube-apiserver");
     let (program, curl) = (find_at(program, "no kube-apiserver"), find_client("curl"));

@@ -15,6 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::plan::{Founding, MEMBERS, Program};
+use crate::linked;
 use crate::support::api::{Api, SHORT_TIMEOUT};
 use crate::support::load::Load;
 use crate::support::offline::{Tool, text};
@@ -335,7 +336,7 @@ impl Drop for Hosts {
             return;
         }
         let name = self.cluster.dir().file_name().unwrap_or_default();
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        let folder = Path::new(linked().kept_files).join(name);
         // The failure that is being reported matters more than a missing log.
         let _ = fs::create_dir_all(&folder);
         for member in &self.cluster.members {

@@ -11,6 +11,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::run;
+use crate::linked;
 use crate::support::round::workspace;
 use crate::support::wire::get;
 use crate::support::{Cluster, is_quorate};
@@ -19,8 +20,8 @@ const PACKAGE: &str = "io-tokio/program";
 
 #[test]
 fn version_and_metric_name_the_commit() {
-    let commit = Some(env!("QUORATE_COMMIT")).filter(|it| !it.is_empty()).unwrap_or("not provided");
-    let banner = run(Command::new(env!("CARGO_BIN_EXE_quorate")).arg("--version"));
+    let commit = Some(linked().commit).filter(|it| !it.is_empty()).unwrap_or("not provided");
+    let banner = run(Command::new(linked().program).arg("--version"));
     assert_eq!(banner.lines().nth(1).unwrap(), format!("Git SHA: {commit}"));
     if is_quorate() {
         let cluster = Cluster::start(1);

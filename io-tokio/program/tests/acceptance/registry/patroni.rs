@@ -85,7 +85,8 @@ fn name_of_the_primary_follows_a_failover() {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut folders = versions.map(|it| it.path().join("bin"));
     let programs = look_for(|| folders.find(|it| it.join("initdb").is_file()));
-    let programs = programs.unwrap_or_else(|| missing("no PostgreSQL: .ci/clients installs it"));
+    let programs =
+        programs.unwrap_or_else(|| missing("no PostgreSQL: .ci/clients --release installs it"));
     let cluster = Cluster::start(1);
     let tools = Tools::new(&cluster);
     fs::set_permissions(&tools.dir, Permissions::from_mode(0o777)).unwrap();

@@ -204,7 +204,8 @@ fn endpoints_of_etcds_go_client_appear() {
 #[test]
 #[release_tier(covered_by = "registry::programs::dig_and_kdig_understand_the_answers")]
 fn same_keys_give_the_records_of_coredns() {
-    let coredns = find_at(target().join("coredns/coredns"), "no CoreDNS: .ci/clients builds it");
+    let coredns =
+        find_at(target().join("coredns/coredns"), "no CoreDNS: .ci/clients --release builds it");
     let cluster = Cluster::start(1);
     let (tools, address) = (Tools::new(&cluster), free_addr());
     let lines =

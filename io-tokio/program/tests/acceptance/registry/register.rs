@@ -7,6 +7,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{CHEAP_PASSWORDS, Listener, Tools, WEB, both, key};
+use crate::linked;
 use crate::support::ctl::long_timeouts;
 use crate::support::secured::{Pki, shown};
 use crate::support::{Cluster, assert_eventually, free_addr, wait_for};
@@ -111,8 +112,7 @@ fn command_is_stopped_after_the_withdrawal_and_its_status_is_returned() {
     let (tools, line) = (Tools::new(&cluster), format!("register {WEB} {ADDRESS} --ttl 600"));
     let script = "trap 'echo reloads' HUP; trap '\"$0\" ctl services; echo stops; exit 7' TERM
                   echo runs; while :; do sleep 0.05; done";
-    let mut register =
-        tools.start(&line, &["--", "sh", "-c", script, env!("CARGO_BIN_EXE_quorate")]);
+    let mut register = tools.start(&line, &["--", "sh", "-c", script, linked().program]);
     tools.expect_addresses(&[ADDRESS]);
     for (signal, printed) in
         [(None, "runs"), (Some(Signal::HUP), "reloads"), (Some(Signal::INT), "stops")]

@@ -2,8 +2,10 @@
 
 use std::process::{Command, Output};
 
+use crate::linked;
+
 fn run(words: &[&str], variables: &[(&str, &str)]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_quorate"))
+    Command::new(linked().program)
         .args(words)
         .env_clear()
         .envs(variables.iter().copied())

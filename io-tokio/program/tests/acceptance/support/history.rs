@@ -19,8 +19,9 @@ use quorate_proto::etcdserverpb::{
     DeleteRangeRequest, LeaseGrantRequest, PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
 use quorate_proto::mvccpb::Event;
-use quorate_sim_tests::model::Settings;
 use serde_json::json;
+
+use crate::linked;
 
 /// A request, and its answer if there was one.
 #[derive(Clone, Debug)]
@@ -195,10 +196,7 @@ pub(crate) fn check(operations: &[Operation], changes: &Changes) {
 
 /// Checks with the simulator's oracle that some order of all operations explains every answer.
 pub(crate) fn check_order(operations: &[Operation], changes: &Changes) {
-    let history = quorate_sim_tests::history::read(to_lines(operations, changes).as_bytes());
-    let history = history.expect("a history as the checker reads it");
-    let verdict = quorate_sim_tests::oracle::check_history(&history, Settings::default());
-    assert_eq!(verdict.map_err(|violation| violation.what), Ok(()));
+    assert_eq!((linked().check_history)(&to_lines(operations, changes)), Ok(()));
 }
 
 fn to_lines(operations: &[Operation], changes: &Changes) -> String {

@@ -53,6 +53,8 @@ use std::time::Duration;
 
 pub(crate) use quorate_test_harness::DEADLINE;
 use quorate_test_harness::{ignore, is_release_tier, look_for, missing};
+
+use crate::linked;
 pub(crate) use quorate_test_support::{pairs, pki};
 
 pub(crate) use self::cluster::{Cluster, Options};
@@ -67,7 +69,7 @@ pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The server under test.
 pub(crate) fn program() -> PathBuf {
     let named = env::var_os("QUORATE_ACCEPT_SERVER").map(PathBuf::from);
-    named.unwrap_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_quorate")))
+    named.unwrap_or_else(|| PathBuf::from(linked().program))
 }
 
 /// Whether the server under test is Quorate, by its version: a release may have any file name.
@@ -89,13 +91,6 @@ pub(crate) fn is_quick() -> bool {
 pub(crate) fn require_quorate() {
     if !is_quorate() {
         ignore("the server under test is not Quorate");
-    }
-}
-
-/// Ignores the test in short runs.
-pub(crate) fn require_long_run() {
-    if is_quick() {
-        ignore("left out with QUORATE_ACCEPT_QUICK=1");
     }
 }
 

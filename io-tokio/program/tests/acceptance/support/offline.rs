@@ -18,6 +18,8 @@ use tonic::transport::Channel;
 use super::api::channel;
 use super::{DEADLINE, Member};
 
+use crate::linked;
+
 /// An offline tool.
 pub(crate) struct Tool {
     program: PathBuf,
@@ -26,7 +28,7 @@ pub(crate) struct Tool {
 
 impl Tool {
     pub(crate) fn ours() -> Self {
-        Self { program: env!("CARGO_BIN_EXE_quorate").into(), first: &["utl"] }
+        Self { program: linked().program.into(), first: &["utl"] }
     }
 
     /// The tool in the server under test, which must be Quorate.

@@ -72,7 +72,7 @@ fn fulfil(wanted: &str, cluster: &mut Cluster) {
 
 /// The workspace's root folder.
 pub(crate) fn workspace() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("a workspace")
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(4).expect("a workspace")
 }
 
 /// A file of the acceptance tests.

@@ -7,11 +7,10 @@ use quorate_test_harness::ignore;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::ADDRESS;
+use crate::linked;
 use crate::registry::{Tools, WEB};
 use crate::support::following::Following;
 use crate::support::{Cluster, assert_eventually, find_client, find_optional_client, wait_for};
-
-const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// A server that notes each signal in `log`. A stop signal also notes the registered instances, and
 /// the server then ends once the file `finish` exists. It ends with its folder, too.
@@ -39,7 +38,7 @@ impl Host {
     fn new() -> Self {
         let cluster = Cluster::start(1);
         let mut tools = Tools::new(&cluster);
-        tools.env.push(("QUORATE".into(), QUORATE.into()));
+        tools.env.push(("QUORATE".into(), linked().program.into()));
         tools.write("server", SERVER);
         Self { tools, _cluster: cluster }
     }
@@ -300,7 +299,14 @@ fn first_process_reaps_orphans_and_checks_keep_their_status() {
     host.tools.write("note", "read -r id rest </proc/self/stat; echo $id >>$1");
     let script = "(sh note orphans &); sh server; exit $?";
     let mut command = unshare();
-    command.args([QUORATE, "register", WEB, ADDRESS, "--check-interval=1ms", "--check-timeout=1h"]);
+    command.args([
+        linked().program,
+        "register",
+        WEB,
+        ADDRESS,
+        "--check-interval=1ms",
+        "--check-timeout=1h",
+    ]);
     command.args(["--check=cmd:sh note orphans &", "--check=cmd:true", "--", "sh", "-c", script]);
     let register = host.start(command);
     wait_for("many checks", || host.tools.read("orphans").lines().count() > 50);

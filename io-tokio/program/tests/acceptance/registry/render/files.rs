@@ -9,6 +9,7 @@ use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use super::super::Tools;
 use super::{hidden_files, without_cluster};
+use crate::linked;
 use crate::support::find_optional_client;
 use crate::support::go::run;
 
@@ -17,7 +18,7 @@ fn with_mounts(tools: &Tools, script: &str) -> String {
     let unshare = find_optional_client("unshare");
     let shell = |script: &str| {
         let mut command = Command::new(&unshare);
-        command.args(["-rm", "sh", "-ec", script, env!("CARGO_BIN_EXE_quorate")]);
+        command.args(["-rm", "sh", "-ec", script, linked().program]);
         command.current_dir(&tools.dir).envs(tools.env.clone());
         command
     };
