@@ -242,7 +242,7 @@ fn start_and_check(member: &mut Member, expected: &Answers, revision: i64, run: 
 
 fn seeds(share: u64) -> impl Iterator<Item = Numbers> {
     let first = number_from("QUORATE_ROT_SEED", 1);
-    let count = number_from("QUORATE_ROT_TRIALS", 12).div_ceil(2);
+    let count = number_from("QUORATE_ROT_TRIALS", if is_quick() { 6 } else { 12 }).div_ceil(2);
     (first..first + count).map(move |seed| Numbers { seed: seed * 2 + share, drawn: 0 })
 }
 

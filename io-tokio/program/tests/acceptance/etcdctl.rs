@@ -15,9 +15,14 @@ use crate::support::{Cluster, DEADLINE, assert_eventually};
 const QUIET: Duration = Duration::from_millis(300);
 
 macro_rules! on_one_and_three {
-    ($($behaviour:ident),+ $(,)?) => {
+    ($($behaviour:ident),+; release_tier: $($variant:ident),+ $(,)?) => {
         mod one {
             $(#[test] fn $behaviour() { super::with_cluster(1, super::$behaviour); })+
+            $(
+                #[test]
+                #[release_tier(covered_by = "compat::random::random_scripts_get_etcds_responses")]
+                fn $variant() { super::with_cluster(1, super::$variant); }
+            )+
         }
         mod three {
             $(
@@ -25,17 +30,18 @@ macro_rules! on_one_and_three {
                 #[release_tier(covered_by = concat!("etcdctl::one::", stringify!($behaviour)))]
                 fn $behaviour() { super::with_cluster(3, super::$behaviour); }
             )+
+            $(
+                #[test]
+                #[release_tier(covered_by = "compat::random::random_scripts_get_etcds_responses")]
+                fn $variant() { super::with_cluster(3, super::$variant); }
+            )+
         }
     };
 }
 
 on_one_and_three!(
     put_is_read_back,
-    put_can_keep_value_and_lease,
-    ranges_and_limits_select_keys,
-    every_sort_order_works,
     every_output_format_works,
-    past_revisions_are_readable,
     keys_are_deleted,
     transaction_takes_one_branch,
     transaction_compares_every_target,
@@ -44,7 +50,12 @@ on_one_and_three!(
     interactive_watch_can_be_cancelled,
     lease_is_kept_alive_and_revoked,
     members_report_their_status,
-    known_histories_have_known_hashes,
+    known_histories_have_known_hashes;
+    release_tier:
+    put_can_keep_value_and_lease,
+    ranges_and_limits_select_keys,
+    every_sort_order_works,
+    past_revisions_are_readable,
 );
 
 fn with_cluster(size: usize, behaviour: fn(&Ctl, &Cluster)) {

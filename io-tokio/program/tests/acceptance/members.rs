@@ -11,8 +11,8 @@ use crate::support::ctl::Ctl;
 use crate::support::held::require_test_points;
 use crate::support::load::Load;
 use crate::support::{
-    Cluster, ELECTION_TIMEOUT, Member, Options, let_pass, number_from, program, require_quorate,
-    wait_for, wait_for_some,
+    Cluster, ELECTION_TIMEOUT, Member, Options, is_quick, let_pass, number_from, program,
+    require_quorate, wait_for, wait_for_some,
 };
 
 /// Repeats a change until it is accepted: a new cluster does not count as healthy at once, and a
@@ -308,7 +308,7 @@ fn first_write_at_restarted_member_reaches_leader() {
     let mut cluster = Cluster::start_steady(3, &[]);
     let follower = (leader_of(&cluster) + 1) % 3;
     let member = &mut cluster.members[follower];
-    for number in 0..number_from("QUORATE_ACCEPT_KILLS", 4) {
+    for number in 0..number_from("QUORATE_ACCEPT_KILLS", if is_quick() { 2 } else { 4 }) {
         member.kill();
         // The other members reconnect at intervals that grow while it is down.
         let_pass(Duration::from_secs(1));

@@ -121,6 +121,7 @@ fn assert_machine_joins_by_snapshot(start_proxy: fn(&Path, SocketAddr) -> Proxy)
 }
 
 #[test]
+#[release_tier(covered_by = "peer_network::machine_joins_by_snapshot_through_nginx")]
 fn machine_joins_by_snapshot_through_haproxy() {
     assert_machine_joins_by_snapshot(Proxy::haproxy);
 }

@@ -20,7 +20,7 @@ const WRITES: [usize; 8] = [213, 871, 97, 409, 1, 640, 37, 311];
 fn acknowledged_writes_survive_kills() {
     let mut cluster = Cluster::start_steady(1, &[]);
     let load = Load::start(&cluster.clients(), 16, Duration::from_millis(2));
-    for writes in WRITES {
+    for writes in WRITES.into_iter().take(if is_quick() { 3 } else { WRITES.len() }) {
         load.wait_for_acks(writes);
         cluster.members[0].restart();
     }

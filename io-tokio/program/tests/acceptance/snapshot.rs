@@ -273,7 +273,8 @@ fn damaged_snapshots_are_refused_and_leave_nothing_behind() {
         assert!(error_output.starts_with("Error: ") && !target.exists(), "{error_output}");
         error_output
     };
-    for at in (0..good.len()).step_by(good.len() / 15) {
+    let places = if support::is_quick() { 3 } else { 15 };
+    for at in (0..good.len()).step_by(good.len() / places) {
         let mut changed = good.clone();
         changed[at] ^= 0x10;
         refuse(&changed, &[]);

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::Backup;
+use crate::support::is_quick;
 
 /// The objects of the only timeline, in order.
 pub(super) fn objects(folder: &Path, ending: &str) -> Vec<PathBuf> {
@@ -33,11 +34,15 @@ fn each_damage_is_named(flags: &[String]) {
     let mut segments = objects(folder.path(), "segment");
     let (last, middle) = (segments.pop().unwrap(), segments.pop().unwrap());
     let base = objects(folder.path(), "base").pop().unwrap();
-    for (object, newest) in [(&base, None), (&middle, Some(2)), (&last, Some(3))] {
+    let cases = [(&base, None), (&middle, Some(2)), (&last, Some(3))];
+    for (number, (object, newest)) in cases.into_iter().enumerate() {
         let sound = fs::read(object).unwrap();
         let mut altered = sound.clone();
         altered[sound.len() / 2] ^= 4;
-        for damaged in [&sound[..sound.len() - 1], &[], &altered, &foreign] {
+        let damages: [&[u8]; 4] = [&sound[..sound.len() - 1], &[], &altered, &foreign];
+        // A quick run gives each object every other kind of damage.
+        let (first, step) = if is_quick() { (number % 2, 2) } else { (0, 1) };
+        for damaged in damages.into_iter().skip(first).step_by(step) {
             fs::write(object, damaged).unwrap();
             let name = object.file_name().unwrap().to_str().unwrap();
             for refusal in

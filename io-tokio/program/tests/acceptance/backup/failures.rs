@@ -22,7 +22,7 @@ use crate::support::api::{Api, leader_of};
 use crate::support::history::Call;
 use crate::support::load::Load;
 use crate::support::s3::S3;
-use crate::support::{Cluster, DEADLINE, Member, number_from, wait_for, wait_for_some};
+use crate::support::{Cluster, DEADLINE, Member, is_quick, number_from, wait_for, wait_for_some};
 
 /// The answers after an attempt that took effect unseen.
 const DONE_ALREADY: [Code; 3] = [Code::FailedPrecondition, Code::NotFound, Code::OutOfRange];
@@ -144,6 +144,9 @@ fn restores_equal_the_cluster(backup: &Backup, set_away: &dyn Fn(bool)) {
         let restored = backup.restore(1, &[&revision, "--keep-revisions"]).unwrap();
         assert_eq!(Caller::of(&restored).sample(), *sample);
     };
+    // A quick run restores one state each from before, during and after the absence of a leader.
+    let step = if is_quick() { samples.len().div_ceil(9) } else { 1 };
+    let samples: Vec<Sample> = samples.into_iter().rev().step_by(step).collect();
     // A start mostly waits for its election.
     std::thread::scope(|scope| {
         for share in samples.chunks(samples.len().div_ceil(4)) {

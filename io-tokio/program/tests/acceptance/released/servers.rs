@@ -1,5 +1,6 @@
 //! The server's flags. Each member in `servers.txt` starts four times: with flags, with variables,
-//! with a YAML file, and with one whose keys are nested.
+//! with a YAML file, and with one whose keys are nested. A quick run starts only those in
+//! `ALWAYS_IN_ALL_WAYS` more than once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -14,10 +15,13 @@ use super::lists;
 use super::running::Running;
 use crate::support::dns::NameServer;
 use crate::support::secured::{Pki, shown};
-use crate::support::{Cluster, READY, free_addr, program, require_quorate};
+use crate::support::{Cluster, READY, free_addr, is_quick, program, require_quorate};
 
 /// An unknown name. The server must complain about it, and about no other.
 const UNKNOWN: &str = "no-such-flag";
+
+/// The members that have most of the flags.
+const ALWAYS_IN_ALL_WAYS: [&str; 2] = ["plain", "certificates"];
 
 /// Flags and their values.
 type Flags = Vec<(String, String)>;
@@ -54,7 +58,8 @@ fn start(name: &str, known: &[(&str, String)], env: &[(String, String)]) {
     let flags = members().remove(name).expect("a member in servers.txt");
     let nested = nested_keys();
     let has_nested = flags.iter().any(|(flag, _)| nested.contains_key(flag));
-    for source in [CommandLine, Environment, File, NestedFile] {
+    let ways = if is_quick() && !ALWAYS_IN_ALL_WAYS.contains(&name) { 1 } else { usize::MAX };
+    for source in [CommandLine, Environment, File, NestedFile].into_iter().take(ways) {
         if source == NestedFile && !has_nested {
             continue;
         }

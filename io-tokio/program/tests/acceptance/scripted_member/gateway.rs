@@ -20,7 +20,7 @@ use super::fake::{
     Call, Fake, Served, leaderless, leading, loopback, serve, serve_with, view_without_keys,
 };
 use crate::support::wire::{Exchange, Next, ask};
-use crate::support::{DEADLINE, let_pass_async};
+use crate::support::{DEADLINE, is_quick, let_pass_async};
 
 /// Time without an event that proves that none comes.
 const MOMENT: Duration = Duration::from_millis(300);
@@ -392,8 +392,8 @@ async fn random_requests_get_a_response() {
             let is_snapshot = path.ends_with("snapshot");
             let may_wait = is_stream || is_procedure || is_snapshot;
             let wait_max = if may_wait { Duration::from_millis(10) } else { DEADLINE };
-            for _ in 0..12 {
-                let body = mutated(body.as_bytes(), &mut rng);
+            let bodies: Vec<_> = (0..12).map(|_| mutated(body.as_bytes(), &mut rng)).collect();
+            for body in bodies.into_iter().take(if is_quick() { 4 } else { 12 }) {
                 if is_stream {
                     let stream = std::net::TcpStream::connect(server).unwrap();
                     let (mut socket, _) = client(format!("ws://{server}{path}"), stream).unwrap();
