@@ -67,9 +67,7 @@ fn nothing_acknowledged_is_lost(mut cluster: Cluster, [a, b, c]: [usize; 3]) {
 }
 
 #[test]
-#[release_tier(
-    covered_by = "sim-tests/regressions/half_filled_voter_beside_an_emptied_one.schedule"
-)]
+#[release_tier(covered_by = "lost_disk::wiped_member_with_manifest_flags_loses_nothing")]
 fn wiped_member_with_state_new_loses_nothing() {
     let (cluster, members) = start_with_state("new");
     nothing_acknowledged_is_lost(cluster, members);

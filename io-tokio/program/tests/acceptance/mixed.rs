@@ -170,7 +170,7 @@ fn new_cluster_serves_before_its_third_member_starts() {
 
 /// The log begins with entries of etcd, and does not say by which rules they were applied.
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/agreement.rs")]
+#[release_tier(covered_by = "core/tests/all/raft_edges.rs")]
 fn member_that_joins_after_last_etcd_has_same_state() {
     let (mut cluster, ctl) = start_etcds_with(1, &Options::with_flags(&[LENIENT]));
     ctl.run(&["put", "before", "1"]);

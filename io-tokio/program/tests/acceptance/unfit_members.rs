@@ -81,7 +81,6 @@ fn member_with_a_hung_disk_sends_away_only_clients_that_can_go() {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/abandoned.rs")]
 fn write_is_dropped_however_its_caller_goes() {
     require_quorate();
     let cluster = Cluster::start_with(3, &Options::with_flags(&["--send-clients-away=false"]));

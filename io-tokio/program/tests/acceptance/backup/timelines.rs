@@ -75,7 +75,6 @@ fn each_copy_of_a_directory_writes_a_timeline_of_its_own() {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/regressions/recovery_equals_the_history_it_left.schedule")]
 fn recovered_member_succeeds_its_lost_cluster() {
     let (_folder, backup) = Backup::temporary();
     let mut cluster = backup.start(1, &[]);
@@ -102,7 +101,9 @@ fn recovered_member_succeeds_its_lost_cluster() {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/backup/forks.rs")]
+#[release_tier(
+    covered_by = "sim-tests/regressions/restore_after_a_recovery_uses_no_revision_again.schedule"
+)]
 fn revisions_never_repeat_although_restored_clusters_write_no_backup() {
     let (folder, backup) = Backup::temporary();
     let mut served = {

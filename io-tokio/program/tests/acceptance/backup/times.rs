@@ -44,7 +44,6 @@ fn refuse_uploads(s3: &MockS3) {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/backup/times.rs")]
 fn idle_cluster_is_told_from_a_stopped_backup() {
     let s3 = MockS3::start();
     let backup = Backup::at(s3.url(""));

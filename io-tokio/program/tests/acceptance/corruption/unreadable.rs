@@ -90,7 +90,6 @@ fn single_member_gives_advice_and_keeps_its_data_until_the_error_passes() {
 }
 
 #[test]
-#[release_tier(covered_by = "core/tests/all/state_cluster/corruption.rs")]
 fn cluster_serves_again_when_errors_of_all_members_pass() {
     let mut cluster = start(3, &Options::calm(&CUT_EARLY));
     fill_all(&cluster);

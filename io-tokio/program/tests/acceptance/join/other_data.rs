@@ -14,7 +14,6 @@ fn three_voters(count: usize) -> Machines {
 }
 
 #[test]
-#[release_tier(covered_by = "join::other_data::machines_that_have_run_alone_report_each_other")]
 fn forgotten_spare_of_an_earlier_cluster_is_reported_and_stops_no_voter() {
     let (mut machines, metrics) = (three_voters(4), free_addr());
     machines.start(&[3]);

@@ -87,7 +87,9 @@ fn has_staged_data(member: &Member) -> bool {
 }
 
 #[test]
-#[release_tier(covered_by = "io-sim/src/world/join/bad_days.rs")]
+#[release_tier(
+    covered_by = "join::restore_from::each_restore_begins_at_a_later_revision_wherever_it_backs_up"
+)]
 fn cluster_returns_with_its_newest_state_after_each_total_loss() {
     let (backup, _) = original(&[]);
     let mut machines = restoring(3, backup.path());
@@ -285,7 +287,6 @@ fn each_restore_begins_at_a_later_revision_wherever_it_backs_up() {
 }
 
 #[test]
-#[release_tier(covered_by = "io-sim/src/world/join/statuses.rs")]
 fn survivor_that_is_older_than_the_backup_is_recovered_only_by_force() {
     let (backup, mut machines) = (tempfile::tempdir().unwrap(), Machines::new(3, 3, &[]));
     back_up_to(&mut machines, backup.path());

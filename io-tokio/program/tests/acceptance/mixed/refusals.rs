@@ -159,7 +159,6 @@ fn messages_from_an_older_patch_of_etcd_are_refused() {
 }
 
 #[test]
-#[release_tier(covered_by = "io-tokio/tools/src/ctl/migrate/step.rs")]
 fn members_whose_hashes_are_missing_do_not_count_as_equal() {
     let (cluster, ctl) = start_etcds_with(3, &Options::calm(&["--bcrypt-cost=4"]));
     let url = cluster.members[0].url();
