@@ -129,8 +129,7 @@ impl Session {
             Some(0) => String::new(),
             code => format!("exit code {}: {}", code.unwrap_or(-1), shown.error_output),
         };
-        // Short IDs are padded.
-        let out = shown.out.replace("  ID", " ID");
+        let out = without_padding(&shown.out);
         if how == ">" { out + &failure } else { failure }
     }
 
@@ -243,6 +242,23 @@ fn used(file: &str, listed: &BTreeSet<String>) -> BTreeSet<String> {
         }
     }
     used
+}
+
+/// An ID is padded with one space for each leading zero.
+fn without_padding(output: &str) -> String {
+    let mut output = output.to_owned();
+    while output.contains("  ID") {
+        output = output.replace("  ID", " ID");
+    }
+    output
+}
+
+#[test]
+fn padding_of_any_id_is_ignored() {
+    for zeros in 0..16 {
+        let line = format!("removed from cluster {}ID", " ".repeat(zeros));
+        assert_eq!(without_padding(&line), "removed from cluster ID");
+    }
 }
 
 #[test]

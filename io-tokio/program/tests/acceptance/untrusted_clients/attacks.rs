@@ -81,12 +81,14 @@ fn incomplete_connections_block_no_client() {
 
 #[test]
 fn ten_thousand_idle_connections_are_tolerated() {
+    const COUNT: u64 = 10_000;
     const CONNECTION_BYTES_MAX: u64 = 24 << 10;
     require_open_files();
-    let exposed = Exposed::start();
-    let count: u64 = if is_quick() { 2_000 } else { 10_000 };
-    let bound = count * CONNECTION_BYTES_MAX + OTHERWISE;
-    let open = |target| (0..count).map(|_| Raw::http2(target, WINDOW)).collect::<Vec<_>>();
+    // Otherwise the allocator keeps the pages of closed connections for a while, and the second
+    // measurement depends on how soon it follows the first.
+    let exposed = Exposed::start_with(if is_quick() { 1 } else { 3 }, Member::return_freed_memory);
+    let bound = COUNT * CONNECTION_BYTES_MAX + OTHERWISE;
+    let open = |target| (0..COUNT).map(|_| Raw::http2(target, WINDOW)).collect::<Vec<_>>();
     let first = exposed.withstand("idle connections", bound, open);
     wait_for("closed connections", || exposed.leader().metric("process_open_fds") < 200.0);
     // Their memory is free again for the next ones.
