@@ -148,7 +148,9 @@ impl Segment {
             1 => read()?,
             _ => cache.block((self.file.number, block), read)?,
         };
-        debug_assert!(values.len() <= BLOCK_BYTES_MAX || self.index.records_of(block).len() == 1);
+        if cfg!(feature = "test-points") {
+            assert!(values.len() <= BLOCK_BYTES_MAX || self.index.records_of(block).len() == 1);
+        }
         Ok(self.value(&values, block, record))
     }
 
