@@ -86,32 +86,38 @@ fn watch(plan: &Plan) -> Watch {
 
 #[test]
 fn the_others_serve_writes_within_two_election_timeouts() {
-    for seed in 0..3 {
-        let mut plan = Plan::calm(seed, SHAPE);
-        let leader = watch(&plan).leader(HANGS_AT).expect("a calm world has a leader");
-        let node = leader.get() - 1;
-        let fault = Fault::HangDisk { node, rest: 3_600_000_000_000 };
-        plan.faults.push(TimedFault { at: HANGS_AT.0, fault });
-        plan.quorum &= !(1 << node);
-        let seen = watch(&plan);
-
-        let due = HANGS_AT + 2 * ELECTION_TIMEOUT;
-        let successor = seen.leader(due).expect("a member leads");
-        assert_ne!(successor, leader, "seed {seed}: another member leads");
-        let end = Time(SHAPE.seconds * 1_000_000_000);
-        let after = |from: Time, until: Time| {
-            let is_in = move |it: &&Written| it.called >= from && it.called < until;
-            seen.writes.iter().filter(is_in).filter(|it| it.member != leader)
-        };
-        let at_once = after(HANGS_AT, due).any(|it| it.served.is_some_and(|at| at < due));
-        assert!(at_once, "seed {seed}: no write was answered within two election timeouts");
-        let mut count = 0;
-        for written in after(due, Time(end.0 - ELECTION_TIMEOUT.as_nanos() as u64)) {
-            let limit = written.called + ELECTION_TIMEOUT;
-            let is_served = written.served.is_some_and(|at| at < limit);
-            assert!(is_served, "seed {seed}: a write at {} waits too long", written.called.0);
-            count += 1;
+    std::thread::scope(|scope| {
+        for seed in 0..3 {
+            scope.spawn(move || check(seed));
         }
-        assert!(count > 30, "seed {seed}: only {count} writes were sent");
+    });
+}
+
+fn check(seed: u64) {
+    let mut plan = Plan::calm(seed, SHAPE);
+    let leader = watch(&plan).leader(HANGS_AT).expect("a calm world has a leader");
+    let node = leader.get() - 1;
+    let fault = Fault::HangDisk { node, rest: 3_600_000_000_000 };
+    plan.faults.push(TimedFault { at: HANGS_AT.0, fault });
+    plan.quorum &= !(1 << node);
+    let seen = watch(&plan);
+
+    let due = HANGS_AT + 2 * ELECTION_TIMEOUT;
+    let successor = seen.leader(due).expect("a member leads");
+    assert_ne!(successor, leader, "seed {seed}: another member leads");
+    let end = Time(SHAPE.seconds * 1_000_000_000);
+    let after = |from: Time, until: Time| {
+        let is_in = move |it: &&Written| it.called >= from && it.called < until;
+        seen.writes.iter().filter(is_in).filter(|it| it.member != leader)
+    };
+    let at_once = after(HANGS_AT, due).any(|it| it.served.is_some_and(|at| at < due));
+    assert!(at_once, "seed {seed}: no write was answered within two election timeouts");
+    let mut count = 0;
+    for written in after(due, Time(end.0 - ELECTION_TIMEOUT.as_nanos() as u64)) {
+        let limit = written.called + ELECTION_TIMEOUT;
+        let is_served = written.served.is_some_and(|at| at < limit);
+        assert!(is_served, "seed {seed}: a write at {} waits too long", written.called.0);
+        count += 1;
     }
+    assert!(count > 30, "seed {seed}: only {count} writes were sent");
 }

@@ -1,4 +1,5 @@
-//! Replays every schedule that once failed, twice and under all oracles.
+//! Replays every schedule that once failed, under all oracles. The release tier replays each
+//! twice and compares the traces; the gate does that with the optimized simulator.
 //!
 //! These schedules must also need every difference that twins excuse. Unlike seeds, they stay the
 //! same when the generator changes.
@@ -50,7 +51,8 @@ impl Scenario for Regression {
 fn replay(path: &Path) -> Unneeded {
     let text = std::fs::read_to_string(path).expect("a schedule can be read");
     let schedule = Schedule::read(&text).unwrap_or_else(|error| panic!("{error}"));
-    let (report, failure) = check_schedule::<Regression>(&schedule, false, 0);
+    let is_once = !quorate_test_harness::is_release_tier();
+    let (report, failure) = check_schedule::<Regression>(&schedule, is_once, 0);
     assert_eq!(failure.map(|failure| failure.text), None);
     report.observer.1
 }

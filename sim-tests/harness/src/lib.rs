@@ -48,7 +48,7 @@ const SLOW: Duration = Duration::from_secs(60);
 pub const DEADLINE: Duration = Duration::from_secs(180);
 
 /// Tests of processes mostly wait, so this many run on each processor.
-const TESTS_PER_PROCESSOR: usize = 3;
+const TESTS_PER_PROCESSOR: usize = 5;
 
 /// The time that each test has taken.
 static TIMES: Mutex<Vec<(Duration, &str)>> = Mutex::new(Vec::new());
