@@ -52,7 +52,7 @@ type patroni struct {
 func (t *trial) startPatroni(ctx context.Context) (*patroni, error) {
 	programs, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if len(programs) == 0 {
-		return nil, errors.New("no PostgreSQL: .ci/clients installs it")
+		return nil, errors.New("no PostgreSQL: .ci/clients --release installs it")
 	}
 	config := fmt.Sprintf(patroniConfig, strings.Join(t.endpoints(), ","), t.route == gateway,
 		caFile, certFile, keyFile, filepath.Dir(programs[0]))

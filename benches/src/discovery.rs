@@ -2,7 +2,8 @@
 //! from a write in a cluster of Quorate to its answer in DNS.
 //!
 //! ```text
-//! $ .ci/clients && cargo build --release -p quorate -p quorate-benches && target/release/discovery
+//! $ .ci/clients --release && cargo build --release -p quorate -p quorate-benches
+//! $ target/release/discovery
 //! ```
 #![allow(clippy::print_stdout, reason = "the figures are its output")]
 

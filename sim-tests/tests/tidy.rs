@@ -71,14 +71,14 @@ fn the_workspace_is_tidy() {
     assert!(open.is_empty(), "{} findings:\n{}", open.len(), open.join("\n"));
 }
 
-/// A filter that fits no test runs none and succeeds, for example after a module was renamed.
+/// The gate does not run these commands, so it would not notice that a module was renamed.
 #[test]
 fn scripts_and_guide_run_tests_that_exist() {
     const OF_OTHER_PACKAGES: [&str; 3] = ["accounts", "cli", "shell"];
     let root = root();
     let read = |path: &str| std::fs::read_to_string(root.join(path)).expect("people write text");
     let modules = read("io-tokio/program/tests/acceptance/lib.rs");
-    for path in [".ci/run", ".ci/nightly", "CONTRIBUTING.md"] {
+    for path in [".ci/release-steps", "CONTRIBUTING.md"] {
         let text = read(path);
         let words = text.split([' ', '`', '\n']);
         let filters: Vec<&str> = words.filter_map(|word| word.strip_suffix("::")).collect();
