@@ -102,7 +102,7 @@ fn four_hours_of_writes_take_at_most_ten_thousand_objects() {
 }
 
 #[test]
-#[ignore = "simulates 31 days; .ci/nightly runs it"]
+#[ignore = "simulates 31 days; .ci/release runs it"]
 fn month_of_writes_takes_at_most_ten_thousand_objects() {
     write_for(31 * DAY);
 }
