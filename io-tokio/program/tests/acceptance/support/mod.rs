@@ -7,9 +7,7 @@
 //! QUORATE_ACCEPT_QUICK=1       short runs, also in the release tier
 //! ```
 //!
-//! - All ports are below the range that the system uses for outgoing connections, so that no client
-//!   can occupy the port of a member that is down.
-//! - Only child processes of these tests receive signals, and none outlives its test.
+//! Only child processes of these tests receive signals, and none outlives its test.
 
 pub(crate) mod api;
 pub(crate) mod background;
@@ -32,6 +30,7 @@ pub(crate) mod machines;
 mod member;
 pub(crate) mod net;
 pub(crate) mod offline;
+mod ports;
 pub(crate) mod python;
 pub(crate) mod reference_etcd;
 pub(crate) mod round;
@@ -44,11 +43,9 @@ pub(crate) mod watchers;
 pub(crate) mod wire;
 
 use std::env;
-use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 pub(crate) use quorate_test_harness::DEADLINE;
@@ -59,6 +56,7 @@ pub(crate) use quorate_test_support::{pairs, pki};
 
 pub(crate) use self::cluster::{Cluster, Options};
 pub(crate) use self::member::Member;
+pub(crate) use self::ports::free_addr;
 pub(crate) use self::wait::*;
 
 /// The log message of a server that is ready.
@@ -123,23 +121,4 @@ pub(crate) fn find_at(program: PathBuf, reason: &str) -> PathBuf {
 /// The number in an environment variable, if it is set.
 pub(crate) fn number_from(name: &str, otherwise: u64) -> u64 {
     env::var(name).map_or(otherwise, |value| value.parse().expect("a number"))
-}
-
-static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
-
-/// A free address, which this process never returns twice.
-pub(crate) fn free_addr() -> SocketAddr {
-    const FIRST: u16 = 12_000;
-    const COUNT: u16 = 20_000;
-    let start = u16::try_from(std::process::id() * 64 % u32::from(COUNT)).unwrap_or(0);
-    for _ in 0..COUNT {
-        let port = FIRST + (start + NEXT_PORT.fetch_add(1, Ordering::Relaxed)) % COUNT;
-        let addr = SocketAddr::from(([127, 0, 0, 1], port));
-        // Tested with a connection. A listener could be inherited by a process that another test
-        // starts at the same time, and would block the port until that process runs.
-        if TcpStream::connect(addr).is_err() {
-            return addr;
-        }
-    }
-    panic!("no free port");
 }
