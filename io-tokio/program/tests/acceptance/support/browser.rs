@@ -82,6 +82,10 @@ impl Browser {
 
     /// Calls a method of the protocol.
     fn call(&mut self, method: &str, params: Value) -> Value {
+        self.try_call(method, params).unwrap_or_else(|error| panic!("{method}: {error}"))
+    }
+
+    fn try_call(&mut self, method: &str, params: Value) -> Result<Value, Value> {
         self.calls += 1;
         let mut message = json!({ "id": self.calls, "method": method, "params": params });
         if !self.session.is_empty() {
@@ -94,8 +98,10 @@ impl Browser {
                 self.events.push_back(event);
                 continue;
             }
-            assert!(event["error"].is_null(), "{method}: {}", event["error"]);
-            return event["result"].clone();
+            if !event["error"].is_null() {
+                return Err(event["error"].clone());
+            }
+            return Ok(event["result"].clone());
         }
     }
 
@@ -117,18 +123,24 @@ impl Browser {
 
     /// Evaluates a JavaScript expression on the page.
     pub(crate) fn eval(&mut self, expression: &str) -> Value {
-        let wanted =
-            json!({ "expression": expression, "awaitPromise": true, "returnByValue": true });
-        let answer = self.call("Runtime.evaluate", wanted);
-        assert!(answer["exceptionDetails"].is_null(), "{expression}: {answer}");
-        answer["result"]["value"].clone()
+        self.try_eval(expression).unwrap_or_else(|error| panic!("{expression}: {error}"))
     }
 
-    /// Waits until a JavaScript expression is true on the page.
+    /// Returns the browser's error if the page could not be asked.
+    fn try_eval(&mut self, expression: &str) -> Result<Value, Value> {
+        let wanted =
+            json!({ "expression": expression, "awaitPromise": true, "returnByValue": true });
+        let answer = self.try_call("Runtime.evaluate", wanted)?;
+        assert!(answer["exceptionDetails"].is_null(), "{expression}: {answer}");
+        Ok(answer["result"]["value"].clone())
+    }
+
+    /// Waits until a JavaScript expression is true on the page, which may be replaced meanwhile.
     pub(crate) fn wait_until(&mut self, what: &str, expression: &str) {
         let what = json!(format!("waiting for {what}; the page says: "));
-        let shown = format!("({expression}) ? null : {what} + document.body?.innerText");
-        assert_eventually(&Value::Null, || self.eval(&shown));
+        let shown = format!("(await ({expression})) ? null : {what} + document.body?.innerText");
+        let shown = format!("(async () => {shown})()");
+        assert_eventually(&Ok(Value::Null), || self.try_eval(&shown));
     }
 
     /// Waits until the visible text of the selected element contains this text.
@@ -232,4 +244,20 @@ pub(crate) fn keep_picture(name: &str, picture: &[u8]) {
 /// Whether screenshots are saved.
 pub(crate) fn are_pictures_wanted() -> bool {
     env::var_os("QUORATE_ACCEPT_PICTURES").is_some_and(|value| value == "1")
+}
+
+#[test]
+fn wait_goes_on_when_the_page_is_replaced() {
+    let dir = TempDir::with_prefix("pages").unwrap();
+    let page = dir.path().join("page.html");
+    fs::write(&page, "<body>").unwrap();
+    let mut browser = Browser::start();
+    browser.open(&format!("file://{}", page.display()));
+    // The promise is never kept, so the browser gives up the evaluation when the page goes.
+    let leave_for = |name: &str| {
+        format!("location.search === '?{name}' || new Promise(() => location.search = '{name}')")
+    };
+    assert!(browser.try_eval(&leave_for("second")).is_err());
+    browser.wait_until("the third page", &leave_for("third"));
+    assert_eq!(browser.eval("location.search"), "?third");
 }
