@@ -16,7 +16,7 @@ const PORTS_PER_BLOCK: u16 = 100;
 
 /// The ports of one process.
 struct Ports {
-    /// A socket with the name of each claimed block. The system frees the name when the process ends.
+    /// A socket named after each claimed block. The system frees the name when the process ends.
     claims: Vec<UnixDatagram>,
     /// The rest of the newest block.
     unused: Range<u16>,
