@@ -245,6 +245,21 @@ pub(super) fn check_append(message: &raftpb::Message) -> Result<(), Misbehaviour
     if is_sound { Ok(()) } else { Err(Misbehaviour::Inconsistent) }
 }
 
+/// Lets an append with new entries begin after the committed ones. The crate would ignore all of
+/// it, and the leader would send the new entries again only after its next heartbeat.
+pub(super) fn skip_committed(append: &mut eraftpb::Message, committed: LogIndex) {
+    if append.get_msg_type() != Inner::MsgAppend {
+        return;
+    }
+    let count = append.entries.iter().take_while(|entry| entry.index <= committed.get()).count();
+    if count == 0 || count == append.entries.len() {
+        return;
+    }
+    let mut entries = append.take_entries().into_vec();
+    (append.index, append.log_term) = (entries[count - 1].index, entries[count - 1].term);
+    append.set_entries(entries.split_off(count).into());
+}
+
 /// The message types that members exchange; both sides use the same numbers.
 const KINDS: [(Wire, Inner); 13] = [
     (Wire::MsgProp, Inner::MsgPropose),

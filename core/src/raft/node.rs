@@ -34,7 +34,7 @@ use super::invariants::WrittenLog;
 use super::log::{Log, Point};
 use super::message::{
     ValidationContext, encode_message, export_entry, export_hard_state, export_snapshot,
-    import_entry, order_messages,
+    import_entry, order_messages, skip_committed,
 };
 use super::opening::{crate_config, load_log};
 use super::raw_node::Raw;
@@ -321,6 +321,7 @@ impl Node {
             self.propose_changes(message);
             return Ok(());
         }
+        skip_committed(&mut message, self.committed());
         if self.commits_too_little(&message) {
             message.commit = 0;
         }
