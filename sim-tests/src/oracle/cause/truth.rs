@@ -251,6 +251,9 @@ impl Truth {
                 if trouble == Trouble::Pause && self.at(member, Effect::Transfer) >= now {
                     self.note(member, Cause::Handover, until);
                 }
+                if trouble == Trouble::Pause {
+                    self.prolong_retry(now, member, until);
+                }
                 self.follow_trouble(member, trouble, until);
             }
             ShellObservation::Published(view) => self.follow_facts(now, view.facts()),
@@ -271,6 +274,14 @@ impl Truth {
             }
             ShellObservation::FoundingAbandoned => self.leadership = (Role::default(), now),
             _ => {}
+        }
+    }
+
+    /// The timer that repeats a lost question may stand still while its member pauses.
+    fn prolong_retry(&mut self, now: Time, id: MemberId, until: Time) {
+        let Some(link) = self.leader.map(|leader| Place::link(id, leader)) else { return };
+        if self.excuses.until(link, Effect::Retry) >= now {
+            self.excuses.note(link, Cause::LostMessage, until);
         }
     }
 
