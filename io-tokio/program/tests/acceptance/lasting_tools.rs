@@ -81,13 +81,15 @@ fn ctl_and_proxy_repeat_a_write_that_a_learner_has_refused() {
 }
 
 #[test]
-fn failed_login_at_one_endpoint_does_not_hide_the_status_of_another() {
+fn failed_login_at_one_endpoint_does_not_hide_another() {
     let (cluster, learner) = start_with_learner();
     let all = format!("{},{}", learner.url(), cluster.endpoints());
-    let mut status = ctl(&all, &["--user=root:pw", "endpoint", "status"]);
-    assert!(status.next_lines(1)[0].starts_with(&cluster.endpoints()));
-    assert_eq!(status.wait().code(), Some(2));
-    status.wait_for_log(&format!("Failed to log in at endpoint {}", learner.url()));
+    for words in [&["endpoint", "status"][..], &["endpoint", "hashkv"], &["defrag"]] {
+        let mut command = ctl(&all, &[&["--user=root:pw"], words].concat());
+        assert!(command.next_lines(1)[0].contains(&cluster.endpoints()));
+        assert_eq!(command.wait().code(), Some(2));
+        command.wait_for_log(&format!("Failed to log in at endpoint {}", learner.url()));
+    }
 }
 
 #[test]
@@ -130,11 +132,15 @@ fn lock_leaves_no_process_of_its_command_behind() {
         assert_eq!(lock.next_line(), None);
     }
     let script = "trap '' TERM; sleep 999 & echo ${ETCD_LOCK_KEY#l/}; wait";
-    let mut lock = ctl(&url, &["lock", "l", "--", "sh", "-c", script]);
-    ctl(&url, &["lease", "revoke", &lock.next_lines(1)[0]]).wait();
-    assert_eq!(lock.next_line(), None);
-    assert_eq!(lock.wait().code(), Some(1));
-    assert!(lock.error_output().ends_with("Error: session expired\n"));
+    for (remove, prefix) in [(&["lease", "revoke"][..], ""), (&["del"], "l/")] {
+        // The first renewal of this lease would come too late.
+        let mut lock = ctl(&url, &["lock", "l", "--ttl=6000", "--", "sh", "-c", script]);
+        let name = format!("{prefix}{}", lock.next_lines(1)[0]);
+        ctl(&url, &[remove, &[&name]].concat()).wait();
+        assert_eq!(lock.next_line(), None);
+        assert_eq!(lock.wait().code(), Some(1));
+        assert!(lock.error_output().ends_with("Error: session expired\n"));
+    }
 }
 
 #[test]

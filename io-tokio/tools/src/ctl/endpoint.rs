@@ -125,16 +125,39 @@ fn alarm_name(alarm: i32) -> &'static str {
     }
 }
 
+/// The endpoints at which a login has failed. That happens at a member that cannot serve, and must
+/// not hide the others.
+#[derive(Default)]
+struct FailedLogins {
+    failures: Vec<(String, Failure)>,
+    has_client: bool,
+}
+
+impl FailedLogins {
+    async fn client_of(&mut self, endpoint: &str, session: &Session) -> Option<Client> {
+        let client = client_of(endpoint, session).await;
+        self.has_client |= client.is_ok();
+        client.map_err(|failure| self.failures.push((endpoint.to_owned(), failure))).ok()
+    }
+
+    /// Whether all have failed, as with a wrong password. Only that error is then printed.
+    const fn are_all(&self) -> bool {
+        !self.has_client && !self.failures.is_empty()
+    }
+
+    /// Names the endpoints, and fails like the first.
+    fn report(self) -> Result<(), Failure> {
+        for (endpoint, failure) in self.failures.iter().filter(|_| self.has_client) {
+            eprintln!("Failed to log in at endpoint {endpoint} ({})", failure.text);
+        }
+        self.failures.into_iter().next().map_or(Ok(()), |(_, failure)| Err(failure))
+    }
+}
+
 async fn status(scope: &Scope, session: &Session) -> Result<(), Failure> {
-    let (mut found, mut is_whole, mut failed_logins) = (Vec::new(), true, Vec::new());
+    let (mut found, mut is_whole, mut logins) = (Vec::new(), true, FailedLogins::default());
     for endpoint in endpoints(scope, session).await? {
-        let client = match client_of(&endpoint, session).await {
-            Ok(client) => client,
-            Err(failure) => {
-                failed_logins.push((endpoint, failure));
-                continue;
-            }
-        };
+        let Some(client) = logins.client_of(&endpoint, session).await else { continue };
         match client.send(session.within(), &StatusRequest {}).await {
             Ok(reply) => found.push((endpoint, reply)),
             Err(call_error) => {
@@ -143,24 +166,18 @@ async fn status(scope: &Scope, session: &Session) -> Result<(), Failure> {
             }
         }
     }
-    // A login fails at a member that cannot serve, which must not hide the others.
-    if !found.is_empty() || failed_logins.is_empty() {
-        for (endpoint, failure) in &failed_logins {
-            eprintln!("Failed to log in at endpoint {endpoint} ({})", failure.text);
-        }
+    if !logins.are_all() {
         session.printer()?.print(&Replies(found))?;
     }
-    if let Some((_, failure)) = failed_logins.into_iter().next() {
-        return Err(failure);
-    }
+    logins.report()?;
     if is_whole { Ok(()) } else { Err(Failure::already_reported()) }
 }
 
 async fn hash_kv(revision: i64, scope: &Scope, session: &Session) -> Result<(), Failure> {
-    let (mut found, mut last) = (Vec::new(), None);
+    let (mut found, mut last, mut logins) = (Vec::new(), None, FailedLogins::default());
     let request = HashKvRequest { revision };
     for endpoint in endpoints(scope, session).await? {
-        let client = client_of(&endpoint, session).await?;
+        let Some(client) = logins.client_of(&endpoint, session).await else { continue };
         match client.send(session.within(), &request).await {
             Ok(reply) => found.push((endpoint, reply)),
             Err(call_error) => {
@@ -169,7 +186,10 @@ async fn hash_kv(revision: i64, scope: &Scope, session: &Session) -> Result<(), 
             }
         }
     }
-    session.printer()?.print(&Replies(found))?;
+    if !logins.are_all() {
+        session.printer()?.print(&Replies(found))?;
+    }
+    logins.report()?;
     last.map_or(Ok(()), |call_error| Err(call_error.into()))
 }
 
@@ -184,9 +204,9 @@ pub(super) struct Defrag {
 
 /// Runs `defrag` on one endpoint after the other.
 pub(super) async fn defragment(args: Defrag, session: &Session) -> Result<(), Failure> {
-    let mut is_whole = true;
+    let (mut is_whole, mut logins) = (true, FailedLogins::default());
     for endpoint in endpoints(&args.scope, session).await? {
-        let client = client_of(&endpoint, session).await?;
+        let Some(client) = logins.client_of(&endpoint, session).await else { continue };
         let started = Instant::now();
         let answer = client.send(session.within(), &DefragmentRequest {}).await;
         let took = show_duration(started.elapsed());
@@ -199,6 +219,7 @@ pub(super) async fn defragment(args: Defrag, session: &Session) -> Result<(), Fa
             }
         }
     }
+    logins.report()?;
     if is_whole { Ok(()) } else { Err(Failure::already_reported()) }
 }
 

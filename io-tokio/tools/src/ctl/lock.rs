@@ -2,10 +2,12 @@
 
 use std::ffi::OsString;
 use std::fs::File;
+use std::future::pending;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_proto::etcdserverpb::watch_create_request::FilterType;
+use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
@@ -15,11 +17,14 @@ use super::get::bytes;
 use super::print::Printing as _;
 use super::signals::{self, Ended};
 use super::supervisor::Supervised;
-use crate::client::{Calls as _, Keeper, Session};
+use crate::client::watch::{Follower, Progress};
+use crate::client::{Calls as _, Client, Keeper, Session};
 use crate::command_line::Failure;
 
 /// Time between SIGTERM and SIGKILL for a command whose lock is lost.
 const GRACE: Duration = Duration::from_secs(2);
+/// Pause after the watch of the lock's key has ended, as it does after a compaction.
+const REWATCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// Operands and flags of `lock`.
 #[derive(Args, Debug)]
@@ -47,31 +52,67 @@ pub(super) async fn lock(args: Arguments, session: &Session) -> Result<(), Failu
         acquired = Keeper::acquire(&client, args.ttl, request) => acquired?.ok_or_else(expired)?,
     };
     let mut running = if command.is_empty() { None } else { Some(start(command, &locked)?) };
-    let hold = async {
-        let ran = if let Some(running) = &mut running {
-            wait(running, &mut ended).await
-        } else {
-            let request = RangeRequest { key: locked.key.clone(), ..RangeRequest::default() };
-            let found = client.send_until_answered(&request).await?;
-            if found.kvs.is_empty() {
-                return Err(Failure::new("lock lost on init"));
-            }
-            session.printer()?.print(&found)?;
-            ended.wait().await;
-            Ok(())
-        };
-        let unlocked = client.send_until_answered(&UnlockRequest { key: locked.key }).await;
-        ran.and(unlocked.map(drop).map_err(Failure::from))
+    let run = async {
+        if let Some(running) = &mut running {
+            return wait(running, &mut ended).await;
+        }
+        let request = RangeRequest { key: locked.key.clone(), ..RangeRequest::default() };
+        let found = client.send_until_answered(&request).await?;
+        if found.kvs.is_empty() {
+            return Err(Failure::new("lock lost on init"));
+        }
+        session.printer()?.print(&found)?;
+        ended.wait().await;
+        Ok(())
     };
-    tokio::select! {
+    let hold = async {
+        let ran = tokio::select! {
+            biased;
+            ran = run => ran,
+            () = until_deleted(&client, &locked) => return None,
+        };
+        let unlock = UnlockRequest { key: locked.key.clone() };
+        let unlocked = client.send_until_answered(&unlock).await;
+        Some(ran.and(unlocked.map(drop).map_err(Failure::from)))
+    };
+    let held = tokio::select! {
         biased;
-        held = hold => return held,
-        () = lease.keep() => {}
+        held = hold => held,
+        () = lease.keep() => None,
+    };
+    if let Some(held) = held {
+        return held;
     }
     if let Some(running) = running {
         running.stop(GRACE).await;
     }
     Err(expired())
+}
+
+/// Resolves when the lock's key is gone, so that the next holder may have begun. A watch that fails
+/// is no such proof.
+async fn until_deleted(client: &Client, locked: &LockResponse) {
+    let key = &locked.key;
+    loop {
+        let read = RangeRequest { key: key.clone(), ..RangeRequest::default() };
+        let Ok(found) = client.send_until_answered(&read).await else { return pending().await };
+        if found.kvs.is_empty() {
+            return;
+        }
+        let create = WatchCreateRequest {
+            key: key.clone(),
+            start_revision: found.header.map_or(0, |header| header.revision + 1),
+            filters: vec![FilterType::Noput.into()],
+            ..WatchCreateRequest::default()
+        };
+        let mut watch = Follower::new(client, create, Progress::default());
+        while let Some(answer) = watch.next().await.ok().filter(|answer| !answer.canceled) {
+            if !answer.events.is_empty() {
+                return;
+            }
+        }
+        tokio::time::sleep(REWATCH_PAUSE).await;
+    }
 }
 
 fn expired() -> Failure {
