@@ -15,8 +15,11 @@
 const OVERDUE_TICKS: u32 = 3;
 /// Ticks without an answer after which it may be left.
 pub(crate) const SILENCE_TICKS: u32 = 8;
-/// Ticks for which another must do better than an endpoint that says that it cannot serve.
-const UNFIT_TICKS: u32 = 3;
+/// Ticks for which another must do better than a learner.
+const LEARNER_TICKS: u32 = 3;
+/// The same for a member that cannot serve. With the monitor's tick, it has ended its watches by
+/// then, after telling them their progress.
+const UNFIT_TICKS: u32 = 16;
 
 /// How an endpoint is doing, from worst to best.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,11 +77,18 @@ impl EndpointFitness {
         self.condition() == Condition::Silent && self.silent_ticks < SILENCE_TICKS
     }
 
-    /// Whether its connections are to be closed.
+    /// Whether the connections of other programs are to be closed. A member that says that it
+    /// cannot serve knows their calls, and ends only those that are safe to end.
+    pub(crate) fn needs_reset(&self) -> bool {
+        self.is_abandoned() && self.condition() != Condition::Unfit
+    }
+
+    /// Whether this program's own connections are to be closed.
     pub(crate) fn is_abandoned(&self) -> bool {
         match self.condition() {
             Condition::Fit | Condition::Running => false,
-            Condition::Unfit | Condition::Learner => self.worse_ticks >= UNFIT_TICKS,
+            Condition::Learner => self.worse_ticks >= LEARNER_TICKS,
+            Condition::Unfit => self.worse_ticks >= UNFIT_TICKS,
             Condition::Silent => {
                 !self.is_undecided() && self.worse_ticks >= SILENCE_TICKS - OVERDUE_TICKS
             }
@@ -120,9 +130,22 @@ mod tests {
 
     #[test]
     fn unfit_endpoint_and_learner_are_abandoned_for_a_fit_one() {
-        assert_eq!(run(["FUUU", "FFFF"]), [Some(3), None]);
+        assert_eq!(run([&"U".repeat(20), &"F".repeat(20)]), [Some(15), None]);
         assert_eq!(run(["L...", "FFFF"]), [Some(2), None]);
-        assert_eq!(run(["UUUU", "RRRR"]), [None, None]);
+        assert_eq!(run([&"U".repeat(20), &"R".repeat(20)]), [None, None]);
+    }
+
+    #[test]
+    fn only_a_silent_endpoint_has_the_connections_of_others_reset() {
+        let needs_reset = |report| {
+            let mut fitness = EndpointFitness::default();
+            for _ in 0..100 {
+                fitness.on_tick(Some(report));
+                fitness.compare(Condition::Fit);
+            }
+            fitness.needs_reset()
+        };
+        assert_eq!([Condition::Silent, Condition::Unfit].map(needs_reset), [true, false]);
     }
 
     #[test]

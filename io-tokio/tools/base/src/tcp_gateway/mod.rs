@@ -12,7 +12,8 @@
 //!
 //! Invariants
 //! - A connection goes to one member until either side closes it, or until that member is silent
-//!   or unfit while another does better. Then both sides are reset.
+//!   while another does better. Then both sides are reset. A living member that cannot serve sends
+//!   its clients away itself.
 //! - If no member can be reached, connections are closed.
 //! - Data is sent on as soon as it arrives, in both directions (`TCP_NODELAY`). Otherwise the last
 //!   bytes of a large answer wait for a delayed acknowledgement, 40 ms.

@@ -65,16 +65,16 @@ impl Pool {
         }
     }
 
-    /// Takes the probes' reports, and closes the connections that would do better elsewhere.
+    /// Takes the probes' reports, and closes the connections that their members cannot move.
     pub(super) fn on_tick(&mut self) {
         self.remotes.values_mut().for_each(|remote| remote.probe.on_tick());
         self.roster.handle_identities(|url| self.remotes[url].probe.report.identity);
         let best = self.usable().map(|url| self.condition(url)).max().unwrap_or_default();
         for (url, remote) in &mut self.remotes {
             let is_foreign = self.roster.is_foreign(url);
-            match is_foreign {
-                true => remote.probe.close_connections(),
-                false => remote.probe.compare(best),
+            remote.probe.fitness.compare(best);
+            if is_foreign || remote.probe.fitness.needs_reset() {
+                remote.probe.close_connections();
             }
             remote.log_change(&url.place, is_foreign);
         }
@@ -102,7 +102,10 @@ impl Pool {
     /// The endpoints for the next connection, in the order in which they are tried.
     pub(super) fn candidates(&mut self) -> Vec<Candidate> {
         self.turn = self.turn.wrapping_add(1);
-        let rank = |url: &Url| (Reverse(self.condition(url)), self.roster.entries[url].priority);
+        let rank = |url: &Url| {
+            let priority = self.roster.entries[url].priority;
+            (Reverse(self.condition(url)), priority, self.roster.is_detour(url))
+        };
         let mut urls: Vec<_> = self.usable().collect();
         urls.sort_by_key(|url| rank(url));
         if let Some(best) = urls.chunk_by_mut(|one, next| rank(one) == rank(next)).next() {

@@ -36,6 +36,7 @@ pub(super) struct Entry {
     pub(super) priority: u16,
     pub(super) weight: u16,
     is_given: bool,
+    is_listed: bool,
     has_left: bool,
     /// Who answers there now.
     present: Option<Identity>,
@@ -81,8 +82,9 @@ impl Roster {
             self.entries.entry(url.clone()).or_insert(Entry { priority, ..Entry::default() });
         }
         for (url, entry) in &mut self.entries {
+            entry.is_listed = listing.urls.contains(url);
             entry.has_left = match entry.accepted {
-                _ if listing.urls.contains(url) => false,
+                _ if entry.is_listed => false,
                 Some(it) if it.cluster != listing.cluster => entry.has_left,
                 // A member may be given by another address than it advertises.
                 Some(it) => !listing.members.contains(&it.member),
@@ -100,6 +102,17 @@ impl Roster {
     pub(super) fn is_usable(&self, url: &Url) -> bool {
         let entry = &self.entries[url];
         !self.is_foreign(url) && (entry.present.is_some() || entry.is_given && !entry.has_left)
+    }
+
+    /// Whether the member that answers there also answers at a URL of its own. The endpoint may
+    /// then be a load balancer, whose probe says nothing about the members of other connections.
+    pub(super) fn is_detour(&self, url: &Url) -> bool {
+        let entry = &self.entries[url];
+        // A weight says that DNS names single members.
+        if entry.is_listed || entry.weight > 0 || entry.present.is_none() {
+            return false;
+        }
+        self.entries.values().any(|other| other.is_listed && other.present == entry.present)
     }
 
     /// The endpoints of the present members.
@@ -142,6 +155,21 @@ mod tests {
         list(&mut roster, &[1, 2, 3, 4]);
         assert_eq!(usable(&mut roster, &[(2, 8), (3, 8)]), [1]);
         assert_eq!(usable(&mut roster, &[(1, 7), (2, 7), (3, 8)]), [1, 2]);
+    }
+
+    #[test]
+    fn load_balancer_is_a_detour_while_its_member_answers_directly() {
+        let mut roster = given(&[8]);
+        list(&mut roster, &[1, 2]);
+        let mut is_detour = |reachable: &[u16]| {
+            let answers = |at: &Url| reachable.iter().any(|port| url(*port) == *at);
+            let member = |at: &Url| if *at == url(2) { 2 } else { 1 };
+            let identity = |at: &Url| Identity { cluster: 7, member: member(at) };
+            roster.handle_identities(|at| answers(at).then(|| identity(at)));
+            [1, 2, 8].map(|port| roster.is_detour(&url(port)))
+        };
+        assert_eq!(is_detour(&[1, 2, 8]), [false, false, true]);
+        assert_eq!(is_detour(&[2, 8]), [false; 3]);
     }
 
     #[test]
