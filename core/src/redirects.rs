@@ -9,31 +9,47 @@
 //! other endpoints, or whether these work. But a call that keeps coming back has nowhere else to
 //! go. It is then admitted, and waits as it would in etcd.
 //!
+//! A refusal costs a client nothing, so it comes at once. The end of a stream has a price, so it
+//! comes only when the trouble has lasted.
+//!
 //! Invariants
 //! - A refused call has had no effect.
-//! - etcd's client is admitted before it has used up its 100 attempts, which take 0.8 s or more.
-//! - A write under way ends early only if its client has shown that another member serves it.
+//! - A write under way never ends early, because it could still take effect.
+//! - etcd's client does not use up its 100 attempts before a call would have timed out in etcd.
 
 use alloc::collections::BTreeMap;
 
+use crate::ids::LogIndex;
 use crate::member::Unfit;
 use crate::time::{Duration, Time};
 
 /// Attempts of a call within this time count as one round: they may have come back by chance.
 const ROUND: Duration = Duration::from_millis(50);
-/// The round in which a client is told to reconnect, so that a load balancer can choose anew.
-const RECONNECT_ROUND: u32 = 3;
-/// The round from which a call is admitted.
-const ADMITTED_ROUND: u32 = 5;
-/// The time for which an admitted stream stays. Then it looks for another member again.
-const STAY: Duration = Duration::from_secs(1);
-/// A client whose refused calls have not come back in this time has found another member.
+/// The rounds in which a client is told to reconnect, so that a load balancer can choose anew.
+const RECONNECT_ROUNDS: u32 = 2;
+/// The time for which a watch stays. It then resumes before it would end for lack of a leader.
+const WATCH_STAY: Duration = Duration::from_millis(2_500);
+/// Watches end one after another within this time, because each may cost a login.
+const WATCH_SPREAD_MS: u64 = 701;
+/// The time for which a nearly full disk may silence the watches that might not resume. A job that
+/// fills the disk for a moment must not end them.
+const FULL_DISK_STAY: Duration = Duration::from_secs(18);
+/// The time for which a renewal waits. A lease of 5 s outlasts this and three rounds of refusals.
+const RENEWAL_WAIT: Duration = Duration::from_millis(700);
+/// The time for which an admitted stream of renewals stays. A lease of 10 s outlasts it.
+const RENEWALS_STAY: Duration = Duration::from_secs(3);
+/// A call that is sent away and has not come back in this time has found another member.
 const ABSENCE: Duration = Duration::from_millis(600);
+/// A member that has applied no entry for this time would not answer an admitted call.
+const STALL: Duration = Duration::from_secs(5);
+/// The [holds](Redirects::hold) of a login, and of other calls.
+const LOGIN_HOLD: Duration = Duration::from_secs(3);
+const CALL_HOLD: Duration = Duration::from_millis(100);
 /// The longest wait of a health check. Members have replaced their broken connections by then.
 const HEALTH_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Time between two removals of old calls.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
-/// The most calls, and the most connections, that are remembered. Other calls are refused.
+/// The most calls that are remembered. Other calls are refused.
 const REMEMBERED_MAX: usize = 65_536;
 
 /// The kinds of calls that need the cluster.
@@ -48,22 +64,37 @@ pub enum Kind {
     Watch,
     /// A stream that renews leases.
     Renewals,
+    /// A login. It may be repeated, because a second login only makes a second token.
+    Login,
+    /// A stream of watches with a token. etcd's client logs in before it resumes that stream, and
+    /// closes the watches for good if the login fails.
+    WatchWithLogin,
 }
 
 impl Kind {
     /// Whether its calls are streams.
     pub const fn is_stream(self) -> bool {
-        matches!(self, Self::Watch | Self::Renewals)
+        self.is_watch() || matches!(self, Self::Renewals)
+    }
+
+    /// Whether its calls are streams of watches.
+    pub const fn is_watch(self) -> bool {
+        matches!(self, Self::Watch | Self::WatchWithLogin)
     }
 
     /// The time in which etcd's client is back if all of its endpoints refuse. Between two
     /// attempts, it waits for up to 25, 100 and 500 ms.
     const fn return_time(self) -> Duration {
         Duration::from_millis(match self {
-            Self::Read | Self::Write => 250,
-            Self::Watch => 600,
+            Self::Read | Self::Write | Self::Login => 250,
+            Self::Watch | Self::WatchWithLogin => 600,
             Self::Renewals => 2_000,
         })
+    }
+
+    /// The round from which a call is admitted. Renewals come back slowly, while their leases run.
+    const fn admitted_round(self) -> u32 {
+        if matches!(self, Self::Renewals) { 3 } else { 5 }
     }
 }
 
@@ -100,13 +131,6 @@ struct Returns {
     timeout_max: Option<Duration>,
 }
 
-/// The behaviour of a connection after its first call was sent away.
-#[derive(Debug)]
-enum Client {
-    AbsentSince(Time),
-    CameBack,
-}
-
 /// One member's memory of the calls that it has sent away.
 #[derive(Debug, Default)]
 pub struct Redirects {
@@ -114,8 +138,11 @@ pub struct Redirects {
     unfit_since: Time,
     /// By connection and fingerprint.
     calls: BTreeMap<(u64, u64), Returns>,
-    clients: BTreeMap<u64, Client>,
     next_sweep: Time,
+    /// Since when calls have been sent away, and none has kept coming back.
+    absent_since: Option<Time>,
+    /// The last applied entry, and from when the member counts as stalled if that remains so.
+    applied: Option<(LogIndex, Time)>,
 }
 
 impl Redirects {
@@ -130,6 +157,16 @@ impl Redirects {
         self.unfit = unfit;
     }
 
+    /// Takes the last applied entry, before an attempt. Without it, no call has a
+    /// [hold](Self::hold).
+    pub fn handle_applied(&mut self, now: Time, index: LogIndex) {
+        match self.applied {
+            None => self.applied = Some((index, now)),
+            Some((before, _)) if before < index => self.applied = Some((index, now + STALL)),
+            Some(_) => {}
+        }
+    }
+
     /// Since when this member cannot serve that kind of call.
     pub fn unfit_since(&self, kind: Kind) -> Option<Time> {
         // The leader answers renewals, without this member's disk.
@@ -137,33 +174,84 @@ impl Redirects {
         (!is_served).then_some(self.unfit_since)
     }
 
-    /// Decides on a new attempt. Equal requests have the same `fingerprint`.
-    pub fn handle_attempt(&mut self, attempt: Attempt, fingerprint: u64) -> Verdict {
-        if self.unfit_since(attempt.kind).is_none() {
-            return Verdict::Admit;
-        }
-        self.note_sent_away(attempt.at, attempt);
-        let round = self.count_round(attempt, fingerprint);
-        if round < RECONNECT_ROUND {
-            return Verdict::Refuse;
-        }
-        self.clients.entry(attempt.connection).and_modify(|it| *it = Client::CameBack);
-        if round < ADMITTED_ROUND { Verdict::Reconnect } else { Verdict::Admit }
+    /// Whether even clients that may not resume a stream are sent away with it. A watch would
+    /// otherwise be silent until an operator makes room, while etcd stops on a full disk.
+    pub fn is_gone_for(&self, now: Time, kind: Kind) -> bool {
+        self.has_no_events_for(kind) && now >= self.unfit_since + FULL_DISK_STAY
     }
 
-    /// Whether an admitted call ends now. The outcome of a write is then unknown. Clients repeat
-    /// the other kinds.
+    fn has_no_events_for(&self, kind: Kind) -> bool {
+        kind.is_watch() && self.unfit == Some(Unfit::DiskFull)
+    }
+
+    /// Decides on a new attempt. Equal requests have the same `fingerprint`.
+    pub fn handle_attempt(&mut self, attempt: Attempt, fingerprint: u64) -> Verdict {
+        // That includes new renewals, whose token a member with a hung disk may not know.
+        if self.unfit.is_none() {
+            return Verdict::Admit;
+        }
+        let round = self.count_round(attempt, fingerprint);
+        let admitted_round = attempt.kind.admitted_round();
+        if round >= admitted_round {
+            self.absent_since = None;
+            return if self.has_no_events_for(attempt.kind) {
+                Verdict::Reconnect
+            } else {
+                Verdict::Admit
+            };
+        }
+        self.note_sent_away(attempt);
+        if round > 1 && round + RECONNECT_ROUNDS >= admitted_round {
+            return Verdict::Reconnect;
+        }
+        Verdict::Refuse
+    }
+
+    /// The time for which an admitted attempt first waits for this member to be fit. If the member
+    /// is not, the attempt is refused after all.
+    ///
+    /// Equal calls without a timeout look like one call that keeps coming back. A hold spares them
+    /// a wait in vain, and stretches the attempts of a call that has nowhere else to go.
+    pub fn hold(&self, attempt: Attempt) -> Option<Duration> {
+        let (_, stalled_from) = self.applied.filter(|_| self.unfit.is_some())?;
+        if attempt.timeout.is_some() || attempt.kind.is_stream() || attempt.at < stalled_from {
+            return None;
+        }
+        Some(if attempt.kind == Kind::Login { LOGIN_HOLD } else { CALL_HOLD })
+    }
+
+    /// Whether an admitted call ends now, so that its client repeats it. A watch first needs
+    /// [`StreamSentAway`](crate::member::StateInput::StreamSentAway). For a stream of renewals, ask
+    /// [`ends_renewals`](Self::ends_renewals).
     pub fn ends(&mut self, now: Time, attempt: Attempt) -> bool {
-        let Some(since) = self.unfit_since(attempt.kind) else { return false };
-        if attempt.at >= since {
-            return attempt.kind.is_stream() && now >= attempt.at + STAY;
+        if self.unfit.is_none() {
+            return false;
         }
-        if attempt.kind == Kind::Write {
-            let client = self.clients.get(&attempt.connection);
-            return matches!(client, Some(Client::AbsentSince(at)) if now >= *at + ABSENCE);
+        let is_older = attempt.at < self.unfit_since;
+        match attempt.kind {
+            Kind::Write => false,
+            Kind::Read | Kind::Login => is_older,
+            Kind::Renewals => is_older || now >= attempt.at + RENEWALS_STAY,
+            Kind::Watch | Kind::WatchWithLogin => self.ends_watch(now, attempt),
         }
-        self.note_sent_away(now, attempt);
-        true
+    }
+
+    /// Whether a stream ends now, in which a renewal has waited since `sent_at`. A stream without
+    /// such a renewal stays.
+    pub fn ends_renewals(&mut self, now: Time, stream: Attempt, sent_at: Time) -> bool {
+        now >= sent_at + RENEWAL_WAIT && self.ends(now, stream)
+    }
+
+    fn ends_watch(&self, now: Time, attempt: Attempt) -> bool {
+        let turn = Duration::from_millis(attempt.at.0 % WATCH_SPREAD_MS);
+        if now < attempt.at.max(self.unfit_since) + WATCH_STAY + turn {
+            return false;
+        }
+        if attempt.kind == Kind::Watch || self.is_gone_for(now, attempt.kind) {
+            return true;
+        }
+        // Only other calls show that a member exists which can answer the login.
+        self.absent_since.is_some_and(|since| now >= since + ABSENCE)
     }
 
     /// Whether a stream may end whose client only resumes it. Such a client waits ever longer
@@ -186,11 +274,22 @@ impl Redirects {
         HEALTH_WAIT_MAX.min(timeout.unwrap_or_default() / 10)
     }
 
-    fn note_sent_away(&mut self, now: Time, attempt: Attempt) {
+    fn note_sent_away(&mut self, attempt: Attempt) {
         // Renewals come back too slowly to show an absence, and so does a call that has no time.
-        let ends_soon = attempt.timeout.is_some_and(|it| attempt.at + it < now + ABSENCE);
-        if attempt.kind != Kind::Renewals && !ends_soon && self.clients.len() < REMEMBERED_MAX {
-            self.clients.entry(attempt.connection).or_insert(Client::AbsentSince(now));
+        if attempt.kind == Kind::Renewals || attempt.timeout.is_some_and(|left| left < ABSENCE) {
+            return;
+        }
+        // Members that fail together notice it one after another, and keep their calls until then.
+        if attempt.at >= self.unfit_since + ABSENCE {
+            self.absent_since.get_or_insert(attempt.at);
+        }
+    }
+
+    /// The time after which an admitted attempt may come back.
+    fn stay(&self, attempt: Attempt) -> Duration {
+        match attempt.kind {
+            Kind::Renewals => RENEWALS_STAY,
+            _ => self.hold(attempt).unwrap_or_default(),
         }
     }
 
@@ -206,11 +305,12 @@ impl Redirects {
         let new = Returns { round: 0, round_ends: now, forgotten_at: now, timeout_max: None };
         let mut returns = known.unwrap_or(new);
         if now >= returns.round_ends {
-            returns.round = ADMITTED_ROUND.min(returns.round + 1);
+            returns.round = kind.admitted_round().min(returns.round + 1);
             returns.round_ends = now + ROUND;
         }
-        let stays = kind.is_stream() && returns.round == ADMITTED_ROUND;
-        returns.forgotten_at = now + kind.return_time() + if stays { STAY } else { Duration::ZERO };
+        let is_admitted = returns.round == kind.admitted_round();
+        let stay = if is_admitted { self.stay(attempt) } else { Duration::ZERO };
+        returns.forgotten_at = now + stay + kind.return_time();
         returns.timeout_max = returns.timeout_max.max(timeout);
         // A new call with an equal request has its whole timeout, and a repeated one has less.
         let age = returns.timeout_max.zip(timeout).map(|(whole, left)| whole - left);

@@ -16,6 +16,7 @@
 //!
 //! See etcd v3.7.1 `server/etcdserver/raft.go`
 
+mod expiry;
 mod failover;
 mod fitness;
 mod from_state;
@@ -23,10 +24,10 @@ mod hints;
 mod invariants;
 mod leadership;
 mod lost_data;
+mod outgoing;
 mod parted_logs;
 mod proposals;
 
-use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;
@@ -44,6 +45,7 @@ use crate::member::{Config, Pinned, ReplicaInput, ReplicaOutput, ToState};
 use crate::output::Persist;
 use crate::raft::append_batches::AppendBatches;
 use crate::raft::barrier::Barriers;
+use crate::raft::expiry::LeaderClock;
 use crate::raft::failover::Failover;
 use crate::raft::fitness::Fitness;
 use crate::raft::full_disks::Paused;
@@ -75,13 +77,16 @@ pub struct Replica {
     read_quorum: ReadQuorum,
     paused: Paused,
     parted_logs: PartedLogs,
-    /// Each of these four exists if the configuration asks for it.
+    /// Each of these five exists if the configuration asks for it.
     failover: Option<Failover>,
     priorities: Option<Priorities>,
     batches: Option<AppendBatches>,
     fitness: Option<Fitness>,
+    leader_clock: Option<LeaderClock>,
     has_watchers: bool,
     proposals: Vec<Proposal>,
+    /// The deadline of the proposal that comes next.
+    next_deadline: Option<(RequestId, Time)>,
     /// Those of `proposals` whose callers have gone.
     withdrawn: BTreeSet<RequestId>,
     forwarded: ForwardedProposals,
@@ -152,8 +157,10 @@ impl Replica {
                 .map(|own| Priorities::new(own, tick, election_timeout)),
             batches: (!append_delay.is_zero()).then(|| AppendBatches::new(append_delay)),
             fitness: config.sends_clients_away.then(|| Fitness::new(config, now)),
+            leader_clock: config.expires_proposals.then(LeaderClock::default),
             has_watchers: false,
             proposals: Vec::new(),
+            next_deadline: None,
             withdrawn: BTreeSet::new(),
             forwarded: ForwardedProposals::default(),
             heard: BTreeMap::new(),
@@ -188,7 +195,11 @@ impl Replica {
     fn route(&mut self, input: ReplicaInput) -> Result<(), StorageFault> {
         match input {
             ReplicaInput::FromState(message) => self.handle_state(message)?,
-            ReplicaInput::Peer { from, message } => self.handle_peer(from, *message),
+            ReplicaInput::Peer { from, message } => {
+                let stamp = expiry::stamp_in(&message);
+                self.handle_peer(from, *message);
+                self.note_stamp(from, stamp);
+            }
             ReplicaInput::Persisted { number } => self.handle_persisted(number)?,
             ReplicaInput::SnapshotSent { to, delivered } => {
                 self.node.handle_snapshot_sent(to, delivered);
@@ -265,6 +276,9 @@ impl Replica {
         }
         if is_proposal && self.node.is_handing_over() {
             return self.forwarded.push(from, message);
+        }
+        if is_proposal && !self.drop_expired(from, &mut message) {
+            return;
         }
         let may_campaign = self.may_campaign();
         let is_awaited = self.read_quorum.awaits(&message);
@@ -367,30 +381,6 @@ impl Replica {
         if followers != self.followers {
             self.followers = followers.clone();
             self.tell_state(ToState::Followers(followers));
-        }
-    }
-
-    /// Sends raft's messages, each as soon as the disk allows it.
-    fn post(&mut self, messages: Vec<raftpb::Message>) {
-        for mut message in messages {
-            if self.paused.withholds(&message) {
-                continue;
-            }
-            self.write_hints(&mut message);
-            if let Some(message) = self.unsynced.hold(message) {
-                self.send(message);
-            }
-        }
-    }
-
-    fn send(&mut self, message: raftpb::Message) {
-        if message.r#type() == MessageType::MsgVote {
-            self.node.note_votes_asked(message.term);
-        }
-        let to = MemberId(message.to);
-        match self.pinned.output(to, Box::new(message)) {
-            Some(output) => self.outputs.push_back(output),
-            None => self.node.handle_snapshot_sent(to, false),
         }
     }
 

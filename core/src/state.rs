@@ -461,6 +461,7 @@ impl Machine for State {
             StateInput::Request { token, who, request } => {
                 self.handle_request(token, who, request);
             }
+            StateInput::Deadline { token, at } => self.pending.next_deadline = Some((token, at)),
             StateInput::CallEnded { token } => self.handle_call_ended(token),
             StateInput::Read { token } => self.enter_read_queue(Reader::Client(token)),
             StateInput::StreamOpened { stream, frame_bytes_max } => {
@@ -473,6 +474,7 @@ impl Machine for State {
             StateInput::StreamReady { stream, frames } => {
                 self.hub.handle_ready(self.now, stream, frames);
             }
+            StateInput::StreamSentAway { stream } => self.hub.send_away(stream),
             StateInput::StreamClosed { stream } => self.hub.close(stream),
             StateInput::EtcdMembers { members } => self.handle_etcd_members(members),
             StateInput::Stored { number, snapshot } => self.handle_stored(number, snapshot),

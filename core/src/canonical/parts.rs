@@ -304,6 +304,7 @@ impl Canonical for Note {
             Self::FalseAlarm { leader, tolerance } => tag(27, out).put(leader).put(tolerance),
             Self::OtherHistory { leader, is_outvoted } => tag(28, out).put(leader).put(is_outvoted),
             Self::Fitness { unfit } => tag(29, out).put(unfit.map_or("", |it| it.why())),
+            Self::ProposalsExpired { from } => tag(30, out).put(from),
         };
     }
 }

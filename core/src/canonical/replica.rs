@@ -24,6 +24,7 @@ impl Canonical for ToReplica {
             Self::Watched { has_watchers } => tag(10, out).put(has_watchers),
             Self::Paused { is_paused } => tag(11, out).put(is_paused),
             Self::Withdraw { id } => tag(12, out).put(id),
+            Self::Deadline { id, at } => tag(13, out).put(id).put(&at.0),
         };
     }
 }

@@ -56,6 +56,8 @@ impl Canonical for StateInput {
             }
             Self::ChangeRefusal { from, refusal } => tag(22, out).put(from).put_message(refusal),
             Self::CallEnded { token } => tag(31, out).put(token),
+            Self::Deadline { token, at } => tag(33, out).put(token).put(&at.0),
+            Self::StreamSentAway { stream } => tag(34, out).put(stream),
             Self::TokenUsed { token } => tag(27, out).put(token.as_bytes()),
             Self::Report { from, report } => tag(23, out).put(from).put_message(report),
             Self::Correction { from, correction } => tag(24, out).put(from).put_message(correction),

@@ -102,6 +102,8 @@ fn state_inputs_differ() {
         StateInput::StreamOpened { stream, frame_bytes_max: 7 },
         StateInput::StreamMessage { stream, who: Ok(who), message: pb::WatchRequest::default() },
         StateInput::CallEnded { token: Token(7) },
+        StateInput::Deadline { token: Token(7), at: crate::time::Time(8) },
+        StateInput::StreamSentAway { stream },
         StateInput::TokenUsed { token: "a.1".into() },
         StateInput::StreamReady { stream, frames: 7 },
         StateInput::StreamClosed { stream },

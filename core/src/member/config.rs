@@ -115,6 +115,10 @@ pub struct Config {
     pub keeps_lease_time: bool,
     /// Whether this member keeps the cluster's [`Limits`](super::Limits). Otherwise it skips them.
     pub knows_limits: bool,
+    /// Whether a write whose call has failed can no longer take effect after a later write. Its
+    /// member and the leader both need this setting, and a shell must not give the replica an input
+    /// with a time from before its arrival.
+    pub expires_proposals: bool,
 }
 
 impl Default for Config {
@@ -160,6 +164,7 @@ impl Default for Config {
             sends_clients_away: false,
             keeps_lease_time: false,
             knows_limits: false,
+            expires_proposals: false,
         }
     }
 }
@@ -178,6 +183,7 @@ impl Config {
             sends_clients_away: true,
             keeps_lease_time: true,
             knows_limits: true,
+            expires_proposals: true,
             ..etcd
         }
     }

@@ -16,6 +16,7 @@ use crate::ids::{MemberId, StreamId, Token};
 use crate::input::{Memory, Request};
 use crate::peer::Message;
 use crate::storage::StateRead;
+use crate::time::Time;
 
 super::inputs! {
     /// Inputs of the [`Replica`](super::Replica).
@@ -238,6 +239,21 @@ super::inputs! {
         /// An operator has changed the limits of a view. They are dropped if another change comes
         /// first, and may get lost: repeat the change until the facts show it.
         Limits(Box<Limits>),
+        /// The shell may fail the `Request` that follows at this time, before its own timeout. With
+        /// [`Config::expires_proposals`](super::Config::expires_proposals), its write then takes
+        /// effect before all later ones, or never.
+        Deadline {
+            /// The request.
+            token: Token,
+            /// The end of its client's patience.
+            at: Time,
+        },
+        /// The stream's client is sent to another member. Each of its watches is told how far it
+        /// has come, and a last frame then cancels the watch ID -1.
+        StreamSentAway {
+            /// The stream.
+            stream: StreamId,
+        },
     }
 }
 

@@ -186,4 +186,10 @@ pub enum Note {
         /// Why it cannot.
         unfit: Option<super::Unfit>,
     },
+    /// This leader has dropped proposals that came so late that their calls may have failed.
+    #[non_exhaustive]
+    ProposalsExpired {
+        /// The member that has forwarded them.
+        from: MemberId,
+    },
 }

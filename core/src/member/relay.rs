@@ -9,6 +9,7 @@ use super::Snapshot;
 use crate::ids::{BarrierId, LogIndex, MemberId, RequestId, Term};
 use crate::input::{Followers, Role};
 use crate::storage::{Entry, EntryKind, SnapshotMetadata};
+use crate::time::Time;
 
 super::inputs! {
     /// A message of the replica to the state.
@@ -95,6 +96,10 @@ super::inputs! {
         /// The caller of this proposal has gone. If the proposal still waits, it is dropped.
         #[doc(hidden)]
         Withdraw { id: RequestId },
+        /// The call of the proposal that follows may fail at this time. The proposal must not enter
+        /// the log from then on.
+        #[doc(hidden)]
+        Deadline { id: RequestId, at: Time },
     }
 }
 

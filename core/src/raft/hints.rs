@@ -17,6 +17,8 @@
 //! | that message | `log_term`, `index` | the end of the sender's log |
 //! | that message | `reject_hint` | 1 if the sender may stand |
 //! | `MsgAppResp` | `context` | [`UNWATCHED`] |
+//! | `MsgApp`, `MsgHeartbeat`, `MsgSnap` | `request_snapshot` | a [stamp](super::expiry) |
+//! | `MsgProp` | `index` of each entry | the stamp at which it expires |
 
 use core::cmp::Reverse;
 

@@ -37,6 +37,7 @@ pub(crate) mod append_batches;
 pub(crate) mod barrier;
 pub(crate) mod confchange;
 pub(crate) mod election_timeout;
+pub(crate) mod expiry;
 pub(crate) mod failover;
 pub(crate) mod fitness;
 pub(crate) mod full_disks;

@@ -234,12 +234,12 @@ impl Node {
         !log.unstable_entries().is_empty() || log.unstable_snapshot().is_some()
     }
 
-    /// Appends or forwards proposals, all or none.
-    pub(crate) fn propose(&mut self, proposals: impl Iterator<Item = Bytes>) -> bool {
+    /// Appends or forwards proposals, all or none. Each has its [expiry](super::expiry), or 0.
+    pub(crate) fn propose(&mut self, proposals: impl Iterator<Item = (Bytes, u64)>) -> bool {
         if self.node.raft.leader_id == 0 || self.is_full() {
             return false;
         }
-        let entry = |data| eraftpb::Entry { data, ..eraftpb::Entry::default() };
+        let entry = |(data, index)| eraftpb::Entry { data, index, ..eraftpb::Entry::default() };
         let mut message = self.own_message(MessageType::MsgPropose);
         message.set_entries(proposals.map(entry).collect::<Vec<_>>().into());
         self.call(|node| node.raft.step(message)).is_ok()

@@ -106,6 +106,7 @@ record! {
     sends_clients_away: bool = "32", bool::clone, identity;
     keeps_lease_time: bool = "33", bool::clone, identity;
     knows_limits: bool = "34", bool::clone, identity;
+    expires_proposals: bool = "35", bool::clone, identity;
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]

@@ -18,6 +18,7 @@ use crate::ids::{BarrierId, LogIndex, MemberId, RequestId, StreamId, Term, Token
 use crate::input::{Followers, Memory, Role};
 use crate::member::{Limits, StateInput, Step, ToState};
 use crate::storage::{Entry, EntryKind, StateRead};
+use crate::time::Time;
 
 /// The first record of a file of inputs.
 #[derive(Clone, PartialEq, Message)]
@@ -59,7 +60,7 @@ pub struct Event {
     #[prost(
         oneof = "Action",
         tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, \
-                24, 25, 26, 27, 28, 29, 30"
+                24, 25, 26, 27, 28, 29, 30, 31, 32"
     )]
     pub action: Option<Action>,
 }
@@ -155,6 +156,12 @@ pub enum Action {
     /// `Limits`
     #[prost(message, tag = "30")]
     Limits(Box<Limits>),
+    /// `Deadline`: the token and the time
+    #[prost(message, tag = "31")]
+    Deadline(Pair),
+    /// `StreamSentAway`
+    #[prost(uint64, tag = "32")]
+    StreamSentAway(u64),
 }
 
 /// A drain, and an outline of what it took.
@@ -327,6 +334,8 @@ impl Action {
                 Self::StreamMessage(StreamMessage { stream, who: who.into(), message })
             }
             StateInput::CallEnded { token } => Self::CallEnded(token.get()),
+            StateInput::Deadline { token, at } => Self::Deadline(pair(token.get(), at.0)),
+            StateInput::StreamSentAway { stream } => Self::StreamSentAway(stream.get()),
             StateInput::TokenUsed { token } => Self::TokenUsed(token.clone()),
             StateInput::StreamReady { stream, frames } => {
                 Self::StreamReady(pair(stream.get(), *frames as u64))
@@ -410,6 +419,10 @@ impl Action {
                 StateInput::StreamMessage { stream: StreamId(stream), who: who.into(), message }
             }
             Self::CallEnded(token) => StateInput::CallEnded { token: Token(token) },
+            Self::Deadline(Pair { first, second }) => {
+                StateInput::Deadline { token: Token(first), at: Time(second) }
+            }
+            Self::StreamSentAway(stream) => StateInput::StreamSentAway { stream: StreamId(stream) },
             Self::TokenUsed(token) => StateInput::TokenUsed { token },
             Self::StreamReady(Pair { first, second }) => {
                 let frames = usize::try_from(second).unwrap_or(usize::MAX);

@@ -80,6 +80,7 @@ impl Outline {
             ToReplica::WantSnapshot => self.put(&[10]),
             // A replay from the middle of a run lacks the watchers, views and calls from before.
             ToReplica::Watched { .. } | ToReplica::Paused { .. } | ToReplica::Withdraw { .. } => {}
+            ToReplica::Deadline { .. } => {}
             ToReplica::TransferLeader { to, .. } => self.put(&[9, to.map_or(0, |id| id.get())]),
         }
     }

@@ -1,3 +1,5 @@
+use alloc::collections::BTreeSet;
+
 use super::*;
 
 const KINDS: [Kind; 4] = [Kind::Read, Kind::Write, Kind::Watch, Kind::Renewals];
@@ -29,8 +31,8 @@ fn insist(redirects: &mut Redirects, kind: Kind, pause: u64, timeout: Option<u64
 fn call_that_keeps_coming_back_is_admitted() {
     for timeout in [None, Some(60_000)] {
         let took = |kind, pause| insist(&mut unfit(Unfit::CutOff), kind, pause, timeout);
-        assert_eq!(KINDS.map(|kind| took(kind, 25)), [Some(200); 4]);
-        assert_eq!(KINDS.map(|kind| took(kind, 500)), [None, None, Some(2_000), Some(2_000)]);
+        assert_eq!(KINDS.map(|kind| took(kind, 25)), [200, 200, 200, 100].map(Some));
+        assert_eq!(KINDS.map(|kind| took(kind, 500)), [None, None, Some(2_000), Some(1_000)]);
     }
 }
 
@@ -45,32 +47,83 @@ fn new_calls_are_refused_however_many_there_are() {
     assert!(redirects.calls.len() <= 501, "{} calls are remembered", redirects.calls.len());
 }
 
-#[test]
-fn write_under_way_ends_only_if_its_client_has_gone_elsewhere() {
-    let write = attempt(Kind::Write, FAULT - 1, None);
-    let mut redirects = unfit(Unfit::LogBehind);
-    assert!(!redirects.ends(at(9 * FAULT), write), "nothing is known of the client");
-    assert!(redirects.ends(at(FAULT), attempt(Kind::Watch, 0, None)));
-    assert_eq!([599, 600].map(|ms| redirects.ends(at(FAULT + ms), write)), [false, true]);
-    insist(&mut redirects, Kind::Watch, 100, None);
-    assert!(!redirects.ends(at(9 * FAULT), write));
+/// The milliseconds after the fault at which a call ends that was admitted at that time.
+fn end_of(redirects: &mut Redirects, kind: Kind, admitted_at: u64) -> Option<u64> {
+    (0..60_000).find(|ms| redirects.ends(at(FAULT + ms), attempt(kind, admitted_at, None)))
 }
 
 #[test]
-fn admitted_streams_end_after_their_stay_and_other_calls_wait() {
+fn write_under_way_never_ends_and_a_read_at_once() {
     let mut redirects = unfit(Unfit::CutOff);
-    let mut ends = |ms| KINDS.map(|kind| redirects.ends(at(ms), attempt(kind, FAULT, None)));
-    assert_eq!((ends(1_999), ends(2_000)), ([false; 4], [false, false, true, true]));
+    redirects.handle_attempt(attempt(Kind::Read, 2 * FAULT, None), 7);
+    let kinds = [Kind::Write, Kind::Read, Kind::Login];
+    assert_eq!(kinds.map(|kind| end_of(&mut redirects, kind, 0)), [None, Some(0), Some(0)]);
+    assert_eq!(kinds.map(|kind| end_of(&mut redirects, kind, FAULT)), [None; 3]);
 }
 
 #[test]
-fn renewals_stay_with_a_hung_disk_and_all_calls_with_a_fit_member() {
+fn watches_outlast_short_trouble_and_end_one_after_another() {
+    let mut redirects = unfit(Unfit::CutOff);
+    let ends: BTreeSet<_> = (0..50).map(|ms| end_of(&mut redirects, Kind::Watch, ms)).collect();
+    assert_eq!(ends.len(), 50);
+    assert!(ends.iter().all(|end| (2_500..=3_200).contains(&end.unwrap())), "{ends:?}");
+}
+
+#[test]
+fn watch_with_a_login_ends_only_if_other_calls_have_found_a_member() {
+    let mut redirects = unfit(Unfit::CutOff);
+    redirects.handle_attempt(attempt(Kind::Read, FAULT, None), 1);
+    redirects.handle_attempt(attempt(Kind::Read, 2 * FAULT, Some(100)), 2);
+    assert_eq!(end_of(&mut redirects, Kind::WatchWithLogin, 0), None, "too early, or too hasty");
+    redirects.handle_attempt(attempt(Kind::Read, 2 * FAULT, None), 3);
+    assert_eq!(end_of(&mut redirects, Kind::WatchWithLogin, 0), Some(2_500));
+    insist(&mut redirects, Kind::Read, 25, None);
+    assert_eq!(end_of(&mut redirects, Kind::WatchWithLogin, 0), None);
+}
+
+#[test]
+fn member_with_a_low_disk_keeps_no_watch_for_long() {
+    for (kind, end) in [(Kind::Watch, 2_500), (Kind::WatchWithLogin, 18_000)] {
+        let mut redirects = unfit(Unfit::DiskFull);
+        assert_eq!(end_of(&mut redirects, kind, 0), Some(end));
+        let is_gone = [17_999, 18_000].map(|ms| redirects.is_gone_for(at(FAULT + ms), kind));
+        assert_eq!(is_gone, [false, true]);
+        assert_eq!(insist(&mut redirects, kind, 25, None), None);
+    }
+}
+
+#[test]
+fn stream_of_renewals_ends_only_when_a_renewal_has_waited() {
     let mut redirects = unfit(Unfit::LogBehind);
-    assert_eq!(insist(&mut redirects, Kind::Renewals, 25, None), Some(0));
+    let mut end = |opened_at, sent_at| {
+        let stream = attempt(Kind::Renewals, opened_at, None);
+        (0..60_000).find(|ms| redirects.ends_renewals(at(*ms), stream, at(sent_at)))
+    };
+    assert_eq!([end(0, 9_000), end(2_000, 2_000)], [Some(9_700), Some(5_000)]);
+}
+
+#[test]
+fn call_without_a_timeout_is_held_unless_its_member_still_applies() {
+    let mut redirects = unfit(Unfit::LogBehind);
+    let hold = |redirects: &Redirects, kind, ms, timeout| {
+        redirects.hold(attempt(kind, ms, timeout)).map(|hold| hold.as_millis())
+    };
+    redirects.handle_applied(at(FAULT), LogIndex(7));
+    let holds = KINDS.map(|kind| hold(&redirects, kind, FAULT, None));
+    assert_eq!(holds, [Some(100), Some(100), None, None]);
+    assert_eq!(hold(&redirects, Kind::Login, FAULT, None), Some(3_000));
+    assert_eq!(hold(&redirects, Kind::Write, FAULT, Some(5_000)), None);
+    redirects.handle_applied(at(2_000), LogIndex(8));
+    assert_eq!([6_999, 7_000].map(|ms| hold(&redirects, Kind::Write, ms, None)), [None, Some(100)]);
+}
+
+#[test]
+fn all_calls_stay_with_a_fit_member() {
+    let mut redirects = unfit(Unfit::LogBehind);
     redirects.handle_fitness(at(FAULT), None);
     for kind in KINDS {
         assert_eq!(insist(&mut redirects, kind, 25, None), Some(0));
-        assert!(!redirects.ends(at(9 * FAULT), attempt(kind, 0, None)));
+        assert_eq!(end_of(&mut redirects, kind, 0), None);
     }
 }
 
@@ -81,7 +134,7 @@ fn memory_is_bounded() {
         let attempt = Attempt { connection, ..attempt(Kind::Write, FAULT, None) };
         assert_eq!(redirects.handle_attempt(attempt, 7), Verdict::Refuse);
     }
-    assert_eq!((redirects.calls.len(), redirects.clients.len()), (REMEMBERED_MAX, REMEMBERED_MAX));
+    assert_eq!(redirects.calls.len(), REMEMBERED_MAX);
 }
 
 #[test]

@@ -13,8 +13,11 @@ impl Replica {
     pub(super) fn handle_state(&mut self, message: ToReplica) -> Result<(), StorageFault> {
         match message {
             ToReplica::Propose { id, data, kind, in_term, may_forward } => {
-                self.proposals.push(Proposal { id, data, kind, in_term, may_forward });
+                let named = self.next_deadline.take().filter(|(named, _)| *named == id);
+                let deadline = named.map(|(_, at)| at);
+                self.proposals.push(Proposal { id, data, kind, in_term, may_forward, deadline });
             }
+            ToReplica::Deadline { id, at } => self.next_deadline = Some((id, at)),
             ToReplica::Barrier { context } => self.handle_barrier(context),
             ToReplica::Applied { index, .. } => self.handle_applied(index)?,
             ToReplica::Changed { index, is_accepted } => self.handle_changed(index, is_accepted),

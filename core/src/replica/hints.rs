@@ -32,9 +32,12 @@ impl Replica {
     }
 
     pub(super) fn write_hints(&mut self, message: &mut raftpb::Message) {
+        if self.runs_etcd(MemberId(message.to)) {
+            return;
+        }
+        self.write_stamp(message);
         let configured = self.priorities.as_ref().map_or(0, |it| it.own);
         match message.r#type() {
-            _ if self.runs_etcd(MemberId(message.to)) => {}
             MessageType::MsgApp => {
                 // A later leader may have replaced the entry while this append waited.
                 let before =
@@ -91,7 +94,7 @@ impl Replica {
         let may_lead = |member| node.is_voter(member) && !paused.contains(member);
         let matched = |member| node.matched(member).filter(|_| may_lead(member));
         match priorities.on_tick(self.now, node.accepted(), matched) {
-            Some(Step::TryDisk) => _ = node.propose([Bytes::new()].into_iter()),
+            Some(Step::TryDisk) => _ = node.propose([(Bytes::new(), 0)].into_iter()),
             Some(Step::HandOver(to)) => {
                 self.hand_over(Some(to), "that member has a higher --leader-priority");
             }

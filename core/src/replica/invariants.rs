@@ -178,7 +178,7 @@ mod tests {
         cluster.advance(Duration::from_secs(5));
         let leader = cluster.leader().unwrap();
         let replica = &mut cluster.member(leader).replica;
-        assert!(replica.node.propose([Bytes::from_static(b"entry")].into_iter()));
+        assert!(replica.node.propose([(Bytes::from_static(b"entry"), 0)].into_iter()));
         replica.stored = LogIndex(1_000);
 
         let outputs = Vec::from_iter(core::iter::from_fn(|| replica.poll_output()));

@@ -14,6 +14,7 @@ use crate::ids::{MemberId, RequestId, Term};
 use crate::limits::PENDING_BYTES_MAX;
 use crate::member::{ReplicaOutput, ToState};
 use crate::storage::EntryKind;
+use crate::time::Time;
 
 /// An entry that waits for the next drain.
 #[derive(Debug)]
@@ -23,6 +24,8 @@ pub(super) struct Proposal {
     pub(super) kind: EntryKind,
     pub(super) in_term: Term,
     pub(super) may_forward: bool,
+    /// When its call may fail. It must not enter the log from then on.
+    pub(super) deadline: Option<Time>,
 }
 
 /// Forwarded messages with proposals of other members. What exceeds the limit is dropped, and times
@@ -75,6 +78,8 @@ impl Replica {
         if self.proposals.is_empty() {
             return;
         }
+        // Their calls time out by themselves.
+        self.proposals.retain(|p| p.deadline.is_none_or(|deadline| self.now < deadline));
         let role = self.node.role();
         let withdrawn = core::mem::take(&mut self.withdrawn);
         let may_go = |p: &Proposal| {
@@ -87,7 +92,10 @@ impl Replica {
         let (changes, wanted): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_change);
         let is_refused = |p: &Proposal| !self.node.propose_change(p.data.clone());
         refused.extend(changes.into_iter().filter(is_refused));
-        if !wanted.is_empty() && !self.node.propose(wanted.iter().map(|p| p.data.clone())) {
+        let clock = self.leader_clock.as_ref();
+        let expiry = |p: &Proposal| Some(clock?.expiry(role.term, p.deadline?));
+        let entries = wanted.iter().map(|p| (p.data.clone(), expiry(p).unwrap_or(0)));
+        if !wanted.is_empty() && !self.node.propose(entries) {
             refused.extend(wanted);
         }
         let drop = |p: Proposal| {

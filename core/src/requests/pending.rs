@@ -70,6 +70,8 @@ impl Waiter {
 #[derive(Debug)]
 struct Proposal {
     deadline: Time,
+    /// The earlier of that deadline and its client's own.
+    fails_at: Time,
     waiter: Waiter,
     sent_in: Option<Term>,
     /// `None` if it cannot be proposed again.
@@ -84,6 +86,7 @@ pub(crate) struct Sending {
     pub(crate) data: Bytes,
     pub(crate) kind: EntryKind,
     pub(crate) may_forward: bool,
+    pub(crate) fails_at: Time,
 }
 
 /// Proposals that wait to be applied. IDs rise and all timeouts are equally long, so the first
@@ -95,6 +98,8 @@ pub(crate) struct Pending {
     unsent: BTreeSet<RequestId>,
     /// The proposals of clients.
     by_token: BTreeMap<Token, RequestId>,
+    /// The client's own deadline for the call that is being admitted.
+    pub(crate) next_deadline: Option<(Token, Time)>,
     kept_bytes: u64,
     requests_max: usize,
     bytes_max: u64,
@@ -111,6 +116,7 @@ impl Pending {
             waiting: BTreeMap::new(),
             unsent: BTreeSet::new(),
             by_token: BTreeMap::new(),
+            next_deadline: None,
             kept_bytes: 0,
             requests_max: config
                 .tight_limits
@@ -160,7 +166,9 @@ impl Pending {
         }
         self.kept_bytes += size(kept.as_ref());
         let deadline = now + self.timeout;
-        let proposal = Proposal { deadline, waiter, sent_in: led_in, data: kept, kind };
+        let of_client = self.next_deadline.filter(|(token, _)| waiter.token() == Some(*token));
+        let fails_at = of_client.map_or(deadline, |(_, at)| at.min(deadline));
+        let proposal = Proposal { deadline, fails_at, waiter, sent_in: led_in, data: kept, kind };
         self.waiting.insert(id, proposal);
         self.by_token.extend(waiter.token().map(|token| (token, id)));
         if led_in.is_none() {
@@ -168,7 +176,7 @@ impl Pending {
             self.unsent.insert(id);
             return Ok(None);
         }
-        Ok(Some(Sending { id, data, kind, may_forward: !waiter.is_leaders_own() }))
+        Ok(Some(Sending { id, data, kind, may_forward: !waiter.is_leaders_own(), fails_at }))
     }
 
     /// Removes proposal `id` and returns its waiter, if the proposal is this member's.
@@ -203,7 +211,8 @@ impl Pending {
             proposal.sent_in = Some(term);
             let data = proposal.data.clone()?;
             crate::probe!("write proposed again to a new leader");
-            Some(Sending { id, data, kind: proposal.kind, may_forward: true })
+            let Proposal { kind, fails_at, .. } = *proposal;
+            Some(Sending { id, data, kind, may_forward: true, fails_at })
         };
         core::mem::take(&mut self.unsent).into_iter().filter_map(send).collect()
     }

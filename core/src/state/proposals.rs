@@ -27,6 +27,7 @@ impl State {
         if let Err(refusal) = self.admit(token, who, request) {
             self.respond(token, Err(refusal));
         }
+        self.pending.next_deadline = None;
     }
 
     /// Checks a request, then answers or proposes it.
@@ -175,7 +176,10 @@ impl State {
                 self.send_change(leader, sending);
                 continue;
             }
-            let Sending { id, data, kind, may_forward } = sending;
+            let Sending { id, data, kind, may_forward, fails_at } = sending;
+            if self.config.expires_proposals {
+                self.tell_replica(ToReplica::Deadline { id, at: fails_at });
+            }
             let propose =
                 StateOutput::ToReplica(ToReplica::Propose { id, data, kind, in_term, may_forward });
             self.outputs.push_back(propose);

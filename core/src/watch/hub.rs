@@ -155,6 +155,7 @@ impl Hub {
             self.carry_out(now, stream, message);
         }
         self.answer_progress(stream);
+        self.tell_last_progress(stream);
         self.list_running(stream);
     }
 
@@ -209,7 +210,7 @@ impl Hub {
         } else if open.messages.bytes() < STREAM_MESSAGES_BYTES_MAX {
             open.messages.push(message);
         } else {
-            self.end(stream);
+            self.end(stream, OVERRUN);
         }
     }
 
@@ -313,10 +314,10 @@ impl Hub {
         self.answer_progress(stream);
     }
 
-    /// Ends a stream whose client sends without reading; a last frame says so.
-    fn end(&mut self, stream: StreamId) {
+    /// Ends a stream with a last frame that says why.
+    pub(super) fn end(&mut self, stream: StreamId, reason: &str) {
         self.drop_watchers(stream);
-        let frame = self.header.ended(OVERRUN, self.revision);
+        let frame = self.header.ended(reason, self.revision);
         let Some(open) = self.streams.get_mut(&stream) else { return };
         open.is_ended = true;
         open.messages = Messages::default();

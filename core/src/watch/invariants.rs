@@ -114,6 +114,11 @@ impl Hub {
         let is_listed = stream.is_running && self.catching_up.contains(&id);
         assert!(is_listed || !(can_run || stream.is_running), "stream {id} never catches up");
 
+        assert!(
+            stream.told_up_to.is_none() || !stream.has_room(),
+            "stream {id} is never sent away"
+        );
+
         let (tick, notified) = (stream.tick, stream.notified);
         assert_eq!(tick.is_some(), notified > 0, "{notified} watches want progress at {tick:?}");
         if let Some(at) = tick {

@@ -33,7 +33,8 @@
 //! Progress: a client may request the progress of its stream. It gets one answer, with watch id -1,
 //! as soon as every watch of the stream is synced and the revision has reached every requested
 //! start. Until then one request is kept (etcd drops it, and the client must ask again). A canceled
-//! watch whose id is still held delays the answer; a stream without watches gets none.
+//! watch whose id is still held delays the answer; a stream without watches gets none. A stream
+//! that its member sends away ends after one notification for each synced watch.
 //!
 //! Invariants
 //! - A watch gets each event of its range, from its start, that its filters let pass: once, in

@@ -1,12 +1,23 @@
 //! Progress notifications of single watches and of whole streams.
 
 use alloc::vec::Vec;
+use core::ops::Bound;
 
 use super::hub::Hub;
 use super::watcher::{Slot, SyncState, Watcher};
 use crate::ids::{Revision, StreamId};
 use crate::rng::{Domain, sample, sample_below};
 use crate::time::{Duration, Time, Wake};
+
+/// The reason in the last frame of a stream that is sent away.
+const SENT_AWAY: &str = "this member cannot serve";
+
+impl Watcher {
+    /// Whether it has begun, and has got all events up to the hub's revision.
+    fn is_current(&self, revision: Revision) -> bool {
+        self.sync_state == SyncState::Synced && self.start <= revision
+    }
+}
 
 impl Hub {
     /// When progress notifications are due next.
@@ -69,7 +80,7 @@ impl Hub {
     fn notify(&mut self, stream: StreamId, slot: Slot) {
         let Some(watcher) = self.watchers.get_mut(slot) else { return };
         let was_idle = core::mem::replace(&mut watcher.is_idle, true);
-        let is_current = watcher.sync_state == SyncState::Synced && watcher.start <= self.revision;
+        let is_current = watcher.is_current(self.revision);
         let has_room = self.streams.get(&stream).is_some_and(|open| open.has_room());
         if watcher.options.progress && was_idle && is_current && has_room {
             let frame = self.header.progress(watcher.id, self.revision);
@@ -108,6 +119,30 @@ impl Hub {
         stream.progress_requested = false;
         let frame = self.header.progress_all(self.revision);
         self.push(id, frame);
+    }
+
+    /// Ends a stream whose client shall resume at another member. An idle watch would resume at the
+    /// revision of its last event, which may be compacted, so each is first told its progress.
+    pub fn send_away(&mut self, id: StreamId) {
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        stream.told_up_to.get_or_insert(Bound::Unbounded);
+        self.tell_last_progress(id);
+    }
+
+    /// Goes on with [`send_away`](Self::send_away) while the stream has room.
+    pub(super) fn tell_last_progress(&mut self, id: StreamId) {
+        while let Some(stream) = self.streams.get_mut(&id).filter(|open| open.has_room()) {
+            let Some(told) = stream.told_up_to else { return };
+            let Some((&watch, &slot)) = stream.ids.range((told, Bound::Unbounded)).next() else {
+                return self.end(id, SENT_AWAY);
+            };
+            stream.told_up_to = Some(Bound::Excluded(watch));
+            // Node's client fails on one notification for the whole stream.
+            if self.watchers.get(slot).is_some_and(|watcher| watcher.is_current(self.revision)) {
+                let frame = self.header.progress(watch, self.revision);
+                self.push(id, frame);
+            }
+        }
     }
 
     /// Answers the progress requests whose start revision is reached.

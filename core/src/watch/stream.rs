@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::mem::size_of;
+use core::ops::Bound;
 
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{WatchRequest, WatchResponse};
@@ -50,6 +51,8 @@ pub(super) struct Stream {
     pub(super) is_ready: bool,
     /// Whether it is in the hub's list of streams with watchers to catch up.
     pub(super) is_running: bool,
+    /// Set while its client is sent away: the watches after this bound still lack their progress.
+    pub(super) told_up_to: Option<Bound<WatchId>>,
     /// Whether the hub ended it.
     pub(super) is_ended: bool,
     next_id: i64,
@@ -144,6 +147,7 @@ impl Stream {
             tick: None,
             is_ready: false,
             is_running: false,
+            told_up_to: None,
             is_ended: false,
             next_id: 0,
             next_turn: 0,

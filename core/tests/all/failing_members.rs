@@ -1,11 +1,14 @@
 //! A failing member says that it is unfit, drops abandoned writes, and hands over if that helps.
 
+use quorate_core::auth::AuthInfo;
 use quorate_core::error::Refusal;
-use quorate_core::ids::MemberId;
+use quorate_core::ids::{MemberId, Token};
 use quorate_core::in_memory::Cluster;
 use quorate_core::member::{Note, ReplicaInput, ReplicaOutput, StateInput, ToReplica, Unfit};
+use quorate_core::peer::Message;
 use quorate_core::{Machine as _, Request};
 use quorate_proto::etcdserverpb::{MoveLeaderRequest, PutRequest};
+use quorate_proto::raftpb::MessageType;
 
 use crate::failover::{IDS, led, ms};
 use crate::raft_net::Net;
@@ -143,4 +146,29 @@ fn abandoned_write_is_not_proposed_after_a_failed_handover() {
     cluster.member(IDS[0]).request(Request::MoveLeader(MoveLeaderRequest { target_id: 3 }));
     cluster.advance(ms(1));
     assert_eq!(check_abandoned(cluster, IDS[0], |_| ()), Refusal::RequestTooManyRequests);
+}
+
+/// Whether a put takes effect that a follower forwards to its leader with this delay.
+fn late_put_takes_effect(delay_ms: u64, deadline_ms: Option<u64>, leader_knows: bool) -> bool {
+    let mut cluster = led(3, |it| it.expires_proposals = leader_knows || it.member != IDS[0]);
+    cluster.set_route(move |packet| match &packet.message {
+        Message::Raft(it) if it.r#type() == MessageType::MsgProp => Some(ms(delay_ms)),
+        _ => Some(ms(1)),
+    });
+    let (now, token) = (cluster.now(), Token(u64::MAX));
+    let state = &mut cluster.member(IDS[1]).state;
+    if let Some(deadline_ms) = deadline_ms {
+        state.handle(now, StateInput::Deadline { token, at: now + ms(deadline_ms) });
+    }
+    let request = Request::Put(PutRequest { key: "late".into(), ..PutRequest::default() });
+    state.handle(now, StateInput::Request { token, who: Ok(AuthInfo::default()), request });
+    cluster.advance(ms(delay_ms + 100));
+    cluster.get(IDS[0], "late").unwrap().is_some()
+}
+
+#[test]
+fn forwarded_write_expires_before_its_call_fails() {
+    assert_eq!([6_000, 7_000].map(|ms| late_put_takes_effect(ms, None, true)), [true, false]);
+    assert_eq!([800, 1_000].map(|ms| late_put_takes_effect(ms, Some(1_000), true)), [true, false]);
+    assert!(late_put_takes_effect(7_000, None, false), "an older leader takes it, as etcd does");
 }

@@ -6,6 +6,7 @@
 //! | `watch S KEY [END] [OPTION]...` | a create request; `..` is an open end, `""` an empty key |
 //! | `cancel S ID`, `ask S`, `nothing S` | cancel, progress and empty requests |
 //! | `refuse S REASON`, `close S` | a create request is refused before the hub; the client leaves |
+//! | `send-away S` | the member sends the stream's client to another one |
 //! | `user NAME`, `revoke NAME KEY` | the user from now on; one who may no longer read a key |
 //! | `apply a=1 -b` | one revision: puts and deletes; `a=*9` puts nine bytes |
 //! | `miss a=1`, `install` | changes that reach the hub only by a snapshot; the snapshot |
@@ -115,6 +116,7 @@ impl World {
                 self.hub.open(stream(), bytes_max);
             }
             "close" => self.hub.close(stream()),
+            "send-away" => self.hub.send_away(stream()),
             "watch" => self.send(stream(), Some(RequestUnion::CreateRequest(create(&words[2..])))),
             "cancel" => {
                 let request = WatchCancelRequest { watch_id: words[2].parse().unwrap() };

@@ -145,6 +145,8 @@ pub(super) struct Stream {
     is_broken: bool,
     /// As for a call.
     admitted: Option<Attempt>,
+    /// Whether its member's state was told to end it.
+    is_sent_away: bool,
 }
 
 /// All clients, numbered: workers, watchers, lease clients, the operator, and the auth admin if
@@ -372,6 +374,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 match self.identify(node, call, view.as_ref()) {
                     Some(who) => {
                         let token = Token(call.0);
+                        self.tell_deadline(node, call);
                         self.give_state(node, StateInput::Request { token, who, request });
                     }
                     None => self.answer(node, call, Outcome::Unknown),

@@ -398,6 +398,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Node { config, boot, .. } = &mut self.nodes[node];
         config.rules_known = rules_known(&self.setup, node, config, *boot);
         config.knows_limits = knows_limits(&self.setup, node, config, *boot, now);
+        // A release without limits is also older than the expiry of proposals.
+        config.expires_proposals = config.knows_limits && self.setup.contains(&Setup::Shipped {});
         // With `--join`, all founders run already.
         let is_first = config.bootstrap.first().is_some_and(|first| first.id == config.member);
         config.stands_first = match self.join {

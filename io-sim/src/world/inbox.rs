@@ -98,10 +98,12 @@ impl Input for StateInput {
             Self::Request { .. }
             | Self::Read { .. }
             | Self::TokenUsed { .. }
+            | Self::Deadline { .. }
             | Self::CallEnded { .. } => Source::Calls,
             Self::StreamOpened { .. }
             | Self::StreamMessage { .. }
             | Self::StreamReady { .. }
+            | Self::StreamSentAway { .. }
             | Self::StreamClosed { .. } => Source::Streams,
             Self::Ask { from, .. }
             | Self::Answer { from, .. }

@@ -95,6 +95,9 @@ impl<F: Factory, O: Observer> World<F, O> {
                     Err(refusal) => self.answer(node, call, Outcome::Refused(refusal)),
                 }
             }
+            StateOutput::Stream { stream, frame } if self.is_end_of_stay(stream, &frame) => {
+                self.end_stream(node, stream);
+            }
             StateOutput::Stream { stream, mut frame } => {
                 self.charge_frame(node, stream, &mut frame);
                 self.pass_on(node, stream, ToClient::Frame { stream, frame });
@@ -146,7 +149,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         let member = self.nodes[node].id();
         self.nodes[node].proposals.observe(member, &message).inspect(|seen| self.tell(seen));
         match message {
+            // It must not outlast a proposal that is refused below.
+            ToReplica::Deadline { .. } => {
+                return self.nodes[node].proposals.deadline = Some(message);
+            }
             ToReplica::Propose { id, ref data, kind, in_term, .. } => {
+                let deadline = self.nodes[node].proposals.deadline.take();
                 if kind == EntryKind::ConfChange
                     && let Ok(change) = &raftpb::ConfChange::decode(data.clone())
                 {
@@ -158,6 +166,9 @@ impl<F: Factory, O: Observer> World<F, O> {
                     self.count_fired("refused");
                     self.trouble(node, Trouble::Overload, 0);
                     return self.forward_to_state(node, ToState::ProposalDropped { id, in_term });
+                }
+                if let Some(deadline) = deadline {
+                    self.give_replica(node, ReplicaInput::FromState(deadline));
                 }
             }
             ToReplica::Applied { index, digest } => {

@@ -21,6 +21,8 @@ use super::observe::{CallId, Observation};
 /// The proposals of one run of a member, and the calls that it may still propose.
 #[derive(Default)]
 pub(crate) struct Proposals {
+    /// The deadline of the proposal that comes next.
+    pub(crate) deadline: Option<ToReplica>,
     /// IDs of all proposals.
     made: BTreeSet<RequestId>,
     /// Calls without a proposal so far.

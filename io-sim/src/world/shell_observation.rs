@@ -217,6 +217,14 @@ pub enum ShellObservation<'a> {
         /// Its end, as far as that is known.
         until: Time,
     },
+    /// A member has admitted a call that its client would have repeated at another endpoint.
+    #[non_exhaustive]
+    FirstAttemptAdmitted {
+        /// The member.
+        member: MemberId,
+        /// The call.
+        call: CallId,
+    },
     /// Time has passed.
     #[non_exhaustive]
     Elapsed {

@@ -147,6 +147,8 @@ fn is_about_one_run(input: &StateInput) -> bool {
             | StreamMessage { .. }
             | StreamReady { .. }
             | TokenUsed { .. }
+            | StreamSentAway { .. }
+            | Deadline { .. }
             | CallEnded { .. }
     )
 }

@@ -198,7 +198,7 @@ mod tests {
         let answer = ReplyTo { caller, thread_replies: thread_replies(queue_limits) };
         let request = Request::Put(PutRequest::default());
         let (token, who) = (Token(token), Ok(AuthInfo::default()));
-        (ToState::Call { token, who, request, answer }, answered)
+        (ToState::Call { token, who, request, deadline: None, answer }, answered)
     }
 
     type Answered = Result<Response, Refusal>;

@@ -9,7 +9,7 @@ use quorate_core::input::Role;
 use quorate_core::member::{Config, Note, Unfit};
 use quorate_proto::etcdserverpb as pb;
 use tokio::sync::watch;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::Observer;
 use crate::clock::since_epoch;
@@ -442,6 +442,9 @@ impl Observer for DriverLog {
             }
             Note::FalseAlarm { leader, tolerance } => self.log_false_alarm(*leader, *tolerance),
             Note::Fitness { unfit, .. } => self.log_fitness(*unfit),
+            Note::ProposalsExpired { from, .. } => {
+                debug!("remote-peer-id" = %from, "dropped writes that arrived too late");
+            }
             Note::LogStalled { number } => log_stall(*number),
             Note::LogLags { by } => log_lag(*by),
             Note::DataLost { leader } => {

@@ -118,20 +118,21 @@ impl CoreHandle {
         who: Result<AuthInfo, Refusal>,
         request: Request,
     ) -> Result<Response, Refusal> {
-        self.request_until(who, request, std::future::pending()).await
+        self.request_until(who, request, None, std::future::pending()).await
     }
 
     /// Like `request`. Once the caller `may_have_gone`, the write is treated as if the future were
-    /// dropped, but it still gets its answer.
+    /// dropped, but it still gets its answer. The call may fail at its `deadline`.
     pub(crate) async fn request_until(
         &self,
         who: Result<AuthInfo, Refusal>,
         request: Request,
+        deadline: Option<Time>,
         may_have_gone: impl Future<Output = ()>,
     ) -> Result<Response, Refusal> {
         let token = Token(self.next_number());
         let (answer, answered) = self.reply_channel();
-        self.send_batched(ToState::Call { token, who, request, answer })?;
+        self.send_batched(ToState::Call { token, who, request, deadline, answer })?;
         let mut answered = pin!(self.wait(token, answered));
         let first_chance_ends = self.now() + FIRST_CHANCE;
         let gone = async {

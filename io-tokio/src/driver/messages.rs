@@ -9,6 +9,7 @@ use quorate_core::ids::{MemberId, StreamId, Token};
 use quorate_core::member::{ReplicaInput, StateInput};
 use quorate_core::output::{Batch, Persist};
 use quorate_core::storage::{SnapshotMetadata, StateRead};
+use quorate_core::time::Time;
 use quorate_core::{Request, Response, View};
 use quorate_proto::raftpb;
 use tokio::sync::oneshot;
@@ -35,6 +36,7 @@ pub(super) enum ToState {
         token: Token,
         who: Result<AuthInfo, Refusal>,
         request: Request,
+        deadline: Option<Time>,
         answer: ReplyTo<Response>,
     },
     /// A client's linearizable read; counts likewise.

@@ -175,7 +175,10 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
             }
             // Its `Forget` may have overtaken it.
             ToState::Call { answer, .. } if answer.caller.is_closed() => return,
-            ToState::Call { token, who, request, answer } => {
+            ToState::Call { token, who, request, deadline, answer } => {
+                if let Some(at) = deadline {
+                    self.machine.handle(now, StateInput::Deadline { token, at });
+                }
                 self.waiting.insert(token, Waiting::Call(answer, Op::of(&request)));
                 StateInput::Request { token, who, request }
             }

@@ -73,6 +73,12 @@ impl WatchStream {
         &self.entry
     }
 
+    /// Asks for the last frames: the progress of each watch, and the end of the watch ID -1.
+    pub(crate) fn send_away(&self) {
+        let StreamEntry { stream, core } = &self.entry;
+        core.after(StateInput::StreamSentAway { stream: *stream });
+    }
+
     /// Waits for the next frame; `None` when the server has closed the stream. Cancel-safe.
     /// Credits received frames to the machine, several at a time.
     pub async fn recv(&mut self) -> Option<WatchResponse> {

@@ -4,8 +4,9 @@
 //! | Client | New call | Open stream |
 //! |---|---|---|
 //! | etcd's for Go, and Quorate's tools | refused, so that they repeat it | ended |
-//! | for Java, if the disk is nearly full | a write or watch is refused | a watch is ended |
-//! | for Node, or with gRPC's health checks | waits as in etcd | ended once |
+//! | with gRPC's health checks | waits as in etcd | ended once |
+//! | for Java, if the disk is nearly full | refused, except renewals | a watch is ended |
+//! | any other, if the disk stays nearly full | a watch is refused | a watch is ended |
 //! | any other | waits as in etcd | stays as in etcd |
 //!
 //! See etcd v3.7.4 `client/v3/retry.go`
@@ -18,7 +19,6 @@ use bytes::Bytes;
 use http::header::USER_AGENT;
 use http::{HeaderMap, HeaderName, Request, Response};
 use prost::Message as _;
-use quorate_core::error::Refusal;
 use quorate_core::redirects::{Attempt, Kind, Redirects, Verdict};
 use quorate_core::time::Time;
 use quorate_core::txn;
@@ -26,11 +26,12 @@ use quorate_proto::etcdserverpb as pb;
 use tonic::Status;
 use tonic::body::Body;
 
+use super::credentials::{Deadline, has_token};
 use super::preconditions::{CLIENT_API_VERSION, HAS_LEADER, LEADERLESS_CHECKS_MAX};
 use super::reply_memory::PREFIX_BYTES;
 use super::{ServiceContext, unary};
 use crate::driver::CoreHandle;
-use crate::status::{REPEATS, SENT_AWAY, status};
+use crate::status::{REPEATS, SENT_AWAY};
 use crate::transport::{ConnectionNumber, Dismissal};
 
 static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
@@ -46,8 +47,6 @@ enum Habit {
     Repeats,
     /// gRPC for Java repeats a refused call once, and jetcd opens its watches again.
     Java,
-    /// It opens its streams again.
-    Resumes,
     Unknown,
 }
 
@@ -62,9 +61,6 @@ impl Habit {
         }
         if agent.contains("grpc-java") {
             return Self::Java;
-        }
-        if agent.contains("grpc-node") {
-            return Self::Resumes;
         }
         Self::Unknown
     }
@@ -81,18 +77,32 @@ pub(super) struct Caller {
 
 impl Caller {
     pub(super) fn of<B>(core: &CoreHandle, request: &Request<B>) -> Option<Self> {
-        let (kind, headers) = (kind_at(request.uri().path())?, request.headers());
+        let headers = request.headers();
+        let kind = match kind_at(request.uri().path())? {
+            Kind::Watch if has_token(headers) => Kind::WatchWithLogin,
+            kind => kind,
+        };
         Some(Self { habit: Habit::of(headers), kind, at: core.now(), timeout: timeout_of(headers) })
     }
 
+    /// Tells the service of a call what it must know to end that call.
+    pub(super) fn annotate<B>(self, request: &mut Request<B>) {
+        if self.kind.is_stream() {
+            request.extensions_mut().insert(StreamCaller { caller: self, attempt: self.attempt() });
+        } else if let (Kind::Write, Some(timeout)) = (self.kind, self.timeout) {
+            request.extensions_mut().insert(Deadline(self.at + timeout));
+        }
+    }
+
+    /// Whether an unfit member may refuse this call.
     pub(super) fn repeats(self, core: &CoreHandle) -> bool {
+        let fitness = core.fitness();
         match self.habit {
             Habit::Go | Habit::Repeats => true,
+            _ if !fitness.is_disk_full() => false,
             // A second refusal fails its call, so it is refused only where waiting would not help.
-            Habit::Java => {
-                matches!(self.kind, Kind::Write | Kind::Watch) && core.fitness().is_disk_full()
-            }
-            Habit::Resumes | Habit::Unknown => false,
+            Habit::Java => self.kind != Kind::Renewals,
+            Habit::Unknown => fitness.redirects.lock().is_gone_for(core.now(), self.kind),
         }
     }
 
@@ -117,13 +127,23 @@ impl Caller {
         }
         let mut hasher = DefaultHasher::new();
         (path, start).hash(&mut hasher);
-        let mut redirects = context.core.fitness().redirects.lock();
-        let verdict = redirects.handle_attempt(self.attempt(), hasher.finish());
+        let (fitness, attempt) = (context.core.fitness(), self.attempt());
+        let applied = context.core.with_facts(|facts| facts.applied);
+        let (verdict, hold) = {
+            let mut redirects = fitness.redirects.lock();
+            redirects.handle_applied(self.at, applied);
+            (redirects.handle_attempt(attempt, hasher.finish()), redirects.hold(attempt))
+        };
         if verdict != Verdict::Admit {
             return Err(self.refusal(verdict));
         }
+        if let Some(hold) = hold
+            && tokio::time::timeout(hold, fitness.until_fit()).await.is_err()
+        {
+            return Err(self.refusal(Verdict::Refuse));
+        }
         let leaderless_max = LEADERLESS_CHECKS_MAX * context.limits.election_timeout;
-        if redirects.waives_leader(self.attempt(), leaderless_max) {
+        if fitness.redirects.lock().waives_leader(attempt, leaderless_max) {
             request.headers_mut().remove(&HAS_LEADER);
         }
         Ok(request)
@@ -136,28 +156,26 @@ impl Caller {
             // calls may then have brought the turn back to this member, each time.
             Habit::Go => self.kind == Kind::Renewals,
             Habit::Java => true,
-            Habit::Repeats | Habit::Resumes | Habit::Unknown => return answer,
+            Habit::Repeats | Habit::Unknown => false,
         };
         let reconnects = verdict == Verdict::Reconnect;
         answer.extensions_mut().insert(Dismissal { refuses_stream, reconnects });
         answer
     }
 
-    /// Returns the future of the status that ends this call early, if anything can.
+    /// Returns the future of the status that ends this unary call early, if anything can.
     pub(super) fn ending(self, core: &CoreHandle) -> Option<impl Future<Output = Status> + use<>> {
-        if !self.repeats(core) && !self.kind.is_stream() && self.timeout.is_none() {
+        if !self.repeats(core) && self.timeout.is_none() {
             return None;
         }
         let (core, attempt) = (core.clone(), self.attempt());
         Some(async move {
-            if self.kind.is_stream() {
-                return self.until_sent_away(&core, attempt).await;
-            }
             core.fitness().next_pulse().await;
+            let ends = |redirects: &mut Redirects, now| redirects.ends(now, attempt);
             tokio::select! {
                 biased;
                 end = self.until_deadline(&core) => end,
-                end = self.until_sent_away(&core, attempt) => end,
+                () = self.until_sent_away(&core, attempt, ends) => Status::unavailable(SENT_AWAY),
             }
         })
     }
@@ -169,27 +187,53 @@ impl Caller {
         Status::deadline_exceeded("context deadline exceeded")
     }
 
-    async fn until_sent_away(self, core: &CoreHandle, attempt: Attempt) -> Status {
+    async fn until_sent_away(
+        self,
+        core: &CoreHandle,
+        attempt: Attempt,
+        ends: impl Fn(&mut Redirects, Time) -> bool,
+    ) {
         let fitness = core.fitness();
-        let checks_health = || fitness.health_watches.lock().contains_key(&attempt.connection);
+        let mut changes = fitness.unfit.subscribe();
         loop {
             fitness.until_unfit().await;
-            let resumes = self.habit == Habit::Resumes || checks_health();
-            let ends_once = resumes && fitness.redirects.lock().may_end_once(attempt);
-            if !self.repeats(core) && !ends_once {
+            let checks_health = fitness.health_watches.lock().contains_key(&attempt.connection);
+            let ends_once = checks_health && fitness.redirects.lock().may_end_once(attempt);
+            let may_end = self.repeats(core) || ends_once;
+            let may_end_later = self.kind.is_watch() && fitness.is_disk_full();
+            if !may_end && !may_end_later {
                 // Many such streams may be open, so they sleep until something changes.
-                let _ = fitness.unfit.subscribe().changed().await;
+                let _ = changes.changed().await;
                 continue;
             }
-            if fitness.redirects.lock().ends(core.now(), attempt) {
-                break;
+            if may_end && ends(&mut fitness.redirects.lock(), core.now()) {
+                return;
             }
             tokio::time::sleep(Redirects::INTERVAL).await;
         }
-        match self.kind {
-            Kind::Write => status(Refusal::TimeoutDueToConnectionLost),
-            _ => Status::unavailable(SENT_AWAY),
-        }
+    }
+}
+
+/// The client of a stream, in the extensions of its request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StreamCaller {
+    caller: Caller,
+    attempt: Attempt,
+}
+
+impl StreamCaller {
+    /// Resolves when its watches shall resume at another member.
+    pub(super) async fn until_watches_end(self, core: CoreHandle) {
+        let ends = |redirects: &mut Redirects, now| redirects.ends(now, self.attempt);
+        self.caller.until_sent_away(&core, self.attempt, ends).await;
+    }
+
+    /// Resolves when a renewal that begins now shall be repeated at another member.
+    pub(super) async fn until_renewal_ends(self, core: &CoreHandle) -> Status {
+        let sent_at = core.now();
+        let ends = |it: &mut Redirects, now| it.ends_renewals(now, self.attempt, sent_at);
+        self.caller.until_sent_away(core, self.attempt, ends).await;
+        Status::unavailable(SENT_AWAY)
     }
 }
 
@@ -198,8 +242,7 @@ fn kind_at(path: &str) -> Option<Kind> {
     Some(match path.strip_prefix('/')?.split_once('/')? {
         (_, "RangeStream" | "Observe" | "LeaseLeases") => return None,
         (_, "Range" | "LeaseTimeToLive" | "MemberList" | "Leader") => Kind::Read,
-        // A second login only makes a second token.
-        (_, "Authenticate") => Kind::Read,
+        (_, "Authenticate") => Kind::Login,
         (_, "LeaseKeepAlive") => Kind::Renewals,
         ("etcdserverpb.Watch", _) => Kind::Watch,
         ("etcdserverpb.KV" | "etcdserverpb.Lease" | "etcdserverpb.Auth", _)
@@ -263,7 +306,7 @@ mod tests {
     #[test]
     fn login_under_way_is_repeated_and_a_lock_is_not() {
         let kinds = ["/etcdserverpb.Auth/Authenticate", "/v3lockpb.Lock/Lock"].map(kind_at);
-        assert_eq!(kinds, [Some(Kind::Read), Some(Kind::Write)]);
+        assert_eq!(kinds, [Some(Kind::Login), Some(Kind::Write)]);
     }
 
     #[test]

@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Extensions, Status};
 
+use super::credentials::Deadline;
 use super::{Credentials, ServiceContext};
 use crate::driver::WatchStream;
 use crate::status::{failure_status, status};
@@ -54,13 +55,15 @@ impl Caller {
     /// Runs a procedure that may wait, and must clean up if the client leaves, which drops this
     /// future.
     pub(super) async fn see_through<T, R>(
-        self,
+        mut self,
         begun: (R, Step<Outcome<T>>),
     ) -> Result<tonic::Response<T>, Status>
     where
         T: Send + 'static,
         R: Procedure<Status, Yield = Outcome<T>> + Send + 'static,
     {
+        // The key must also be deleted after the client's deadline.
+        self.extensions.remove::<Deadline>();
         let (mut answer, answered) = oneshot::channel();
         tokio::spawn(async move {
             let outcome = self.run_until(begun, answer.closed()).await;

@@ -18,6 +18,7 @@ use quorate_core::View;
 use quorate_core::auth::{AuthInfo, AuthStore, Credential, Identified};
 use quorate_core::error::Refusal;
 use quorate_core::member::Facts;
+use quorate_core::time::Time;
 use tokio::sync::Semaphore;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Status};
@@ -37,17 +38,27 @@ static WAITING: Semaphore = Semaphore::const_new(1_024);
 /// The header that etcd's clients use for their token.
 static TOKEN: HeaderName = HeaderName::from_static("token");
 
-/// The token and the certificate name of a call.
+/// The time at which a write's client gives up, in the extensions of its request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deadline(pub(super) Time);
+
+/// Whether the client of a call has logged in.
+pub(super) fn has_token(headers: &HeaderMap) -> bool {
+    headers.contains_key(&TOKEN) || headers.contains_key(AUTHORIZATION)
+}
+
+/// The token and the certificate name of a call, and until when they may cause a write.
 #[derive(Clone, Debug)]
 pub(super) struct Credentials {
     token: Option<String>,
     name: Option<CertifiedName>,
     /// The content of a signed token, if it was verified for this one call already.
     claims: Option<Result<AuthInfo, Refusal>>,
+    pub(super) deadline: Option<Time>,
 }
 
 impl Credentials {
-    pub(super) const NOTHING: Self = Self { token: None, name: None, claims: None };
+    pub(super) const NOTHING: Self = Self { token: None, name: None, claims: None, deadline: None };
 
     pub(super) fn by(metadata: &MetadataMap, extensions: &Extensions) -> Self {
         Self::in_headers(metadata.as_ref(), extensions)
@@ -64,7 +75,8 @@ impl Credentials {
             let token = value.to_str().unwrap_or_default();
             token.strip_prefix("Bearer ").unwrap_or(token).to_owned()
         });
-        Self { token, name, claims: None }
+        let deadline = extensions.get().map(|Deadline(at)| *at);
+        Self { token, name, claims: None, deadline }
     }
 
     pub(super) fn token(&self) -> Option<&str> {

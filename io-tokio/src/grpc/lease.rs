@@ -1,6 +1,6 @@
 //! `etcdserverpb.Lease`.
 
-use std::future::ready;
+use std::future::{pending, ready};
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
@@ -11,6 +11,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::lease_server::Lease;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::callers::StreamCaller;
 use super::origin::Origin;
 use super::{Answer, Answers, Credentials, ServiceContext, answer_of, ask, span};
 use crate::metrics::Calls;
@@ -56,7 +57,8 @@ impl Lease for ServiceContext {
         let (metadata, extensions, messages) = request.into_parts();
         let origin = self.origin(&metadata, &extensions).await;
         let credentials = Credentials::by(&metadata, &extensions);
-        let stream = Arc::new(KeepAlives { context: self.clone(), origin, credentials });
+        let caller = extensions.get().copied();
+        let stream = Arc::new(KeepAlives { context: self.clone(), origin, credentials, caller });
         let answers = messages.map(move |message| {
             let stream = Arc::clone(&stream);
             async move { stream.renew(message).await }
@@ -94,9 +96,15 @@ struct KeepAlives {
     context: ServiceContext,
     origin: Origin,
     credentials: Credentials,
+    caller: Option<StreamCaller>,
 }
 
 impl KeepAlives {
+    async fn until_sent_away(&self) -> Status {
+        let Some(caller) = self.caller else { return pending().await };
+        caller.until_renewal_ends(&self.context.core).await
+    }
+
     async fn renew(
         &self,
         message: Result<pb::LeaseKeepAliveRequest, Status>,
@@ -107,7 +115,12 @@ impl KeepAlives {
             message_status(end)
         })?;
         method.inspect(|method| self.context.metrics.calls.received(*method));
-        let answer = self.context.request(&self.credentials, Write::LeaseKeepAlive(message)).await;
+        let renewal = Write::LeaseKeepAlive(message);
+        let answer = tokio::select! {
+            biased;
+            answer = self.context.request(&self.credentials, renewal) => answer,
+            end = self.until_sent_away() => Err(end),
+        };
         let mut visit = self.context.visit_of(self.origin.clone(), "LeaseKeepAlive");
         let answer = answer.inspect_err(|status| visit.fail(status))?;
         let answer = answer_of!(LeaseKeepAlive, answer)?.into_inner();

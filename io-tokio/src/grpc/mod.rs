@@ -189,7 +189,8 @@ impl ServiceContext {
                 None => std::future::pending().await,
             }
         };
-        self.core.request_until(who, request, input_end).await.map_err(|refusal| {
+        let answer = self.core.request_until(who, request, credentials.deadline, input_end).await;
+        answer.map_err(|refusal| {
             if is_failure(refusal) {
                 self.metrics.proposals_failed.add(1);
             }

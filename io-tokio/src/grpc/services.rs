@@ -15,7 +15,6 @@ use hyper::body::Incoming;
 use opentelemetry::Context as SpanContext;
 use quorate_core::auth::{AuthInfo, AuthStore};
 use quorate_core::error::Refusal;
-use quorate_core::redirects::Kind;
 use quorate_proto::etcdserverpb::auth_server::AuthServer;
 use quorate_proto::etcdserverpb::cluster_server::{Cluster as _, ClusterServer};
 use quorate_proto::etcdserverpb::kv_server::{Kv as _, KvServer};
@@ -40,7 +39,7 @@ use tower_service::Service;
 use super::backup::BackupService;
 use super::callers::Caller;
 use super::partial_messages::{Arrival, Arriving};
-use super::preconditions::{Preconditions, leader_lost, requires_leader};
+use super::preconditions::{Preconditions, leader_lost, renews, requires_leader};
 use super::unary::PeekedBody;
 use super::visit::Visit;
 use super::{AsBytes, Credentials, ServiceContext, UsageService, reply_memory, unary};
@@ -264,10 +263,9 @@ impl Services {
         let wants_leader = kind != CallKind::Unary && requires_leader(request.headers());
         let core = &inner.context.core;
         let caller = Caller::of(core, &request);
-        let lost = wants_leader.then(|| {
-            let kind = caller.map_or(Kind::Watch, |caller| caller.kind);
-            Box::pin(leader_lost(inner.context.clone(), kind)) as Ending
-        });
+        caller.inspect(|caller| caller.annotate(&mut request));
+        let lost = wants_leader
+            .then(|| Box::pin(leader_lost(inner.context.clone(), renews(&request))) as Ending);
         let name = method.map(|method| METHODS[method].name).filter(|it| !has_own_visit(it));
         let visit =
             name.map(|it| inner.context.arrive(it, request.headers(), request.extensions()));
@@ -279,10 +277,10 @@ impl Services {
             }
             _ => self.admit(kind, request),
         };
-        let (since, endings) = (Instant::now(), [lost, None]);
+        let since = Instant::now();
         let record =
-            |method| CallRecord { calls, method, since, span, visit, endings, is_over: false };
-        let caller = caller.map(|caller| (caller, core.clone()));
+            |method| CallRecord { calls, method, since, span, visit, ending: lost, is_over: false };
+        let caller = caller.filter(|it| !it.kind.is_stream()).map(|it| (it, core.clone()));
         Counted { answering, caller, record: method.map(record) }
     }
 
@@ -366,9 +364,9 @@ impl Future for Counted {
         let Self { answering, caller, record } = &mut *self;
         let answer = answering.as_mut().poll(cx)?;
         if let (Some((caller, core)), Some(record)) = (caller.take(), record.as_mut())
-            && (answer.is_pending() || caller.kind.is_stream())
+            && answer.is_pending()
         {
-            record.endings[1] = caller.ending(&core).map(|it| Box::pin(it) as Ending);
+            record.ending = caller.ending(&core).map(|it| Box::pin(it) as Ending);
         }
         let answer = match (answer, record) {
             (Poll::Ready(answer), _) => answer,
@@ -390,8 +388,8 @@ struct CallRecord {
     since: Instant,
     span: Option<SpanContext>,
     visit: Option<Box<Visit>>,
-    /// Two things end it early: the loss of a leader that it requires, and [`Caller::ending`].
-    endings: [Option<Ending>; 2],
+    /// Ends a stream at the loss of a leader that it requires. Other calls have [`Caller::ending`].
+    ending: Option<Ending>,
     is_over: bool,
 }
 
@@ -399,9 +397,9 @@ type Ending = Pin<Box<dyn Future<Output = Status> + Send>>;
 
 impl CallRecord {
     fn poll_ending(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
-        let mut polled = self.endings.iter_mut().flatten().map(|it| it.as_mut().poll(cx));
-        let status = ready!(polled.find(Poll::is_ready).unwrap_or(Poll::Pending));
-        self.endings = [None, None];
+        let Some(ending) = &mut self.ending else { return Poll::Pending };
+        let status = ready!(ending.as_mut().poll(cx));
+        self.ending = None;
         Poll::Ready(status)
     }
 

@@ -13,6 +13,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
+use futures_core::future::BoxFuture;
 use quorate_core::auth::AuthInfo;
 use quorate_core::error::Refusal;
 use quorate_proto::etcdserverpb as pb;
@@ -21,11 +22,12 @@ use quorate_proto::etcdserverpb::watch_server::Watch;
 use tokio::task::JoinHandle;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::watch_visits::{self, Creations, OpenWatches};
+use super::callers::StreamCaller;
+use super::watch_visits::{self, Creations, NO_WATCH, OpenWatches};
 use super::{Answers, Credentials, ServiceContext, origin};
 use crate::driver::{StreamEntry, WatchStream};
 use crate::metrics::Calls;
-use crate::status::{message_status, status};
+use crate::status::{SENT_AWAY, message_status, status};
 
 #[tonic::async_trait]
 impl Watch for ServiceContext {
@@ -40,11 +42,15 @@ impl Watch for ServiceContext {
         let method = Calls::find("/etcdserverpb.Watch/Watch");
         let origin = origin::here(request.metadata().as_ref(), AuthInfo::default());
         let (creations, watches) = watch_visits::begin(origin);
+        let caller = request.extensions().get::<StreamCaller>();
+        let stay = caller.map(|it| Box::pin(it.until_watches_end(self.core.clone())) as _);
         let listening = listen(self.clone(), request, stream.entry().clone(), creations, method);
         Ok(Response::new(Box::pin(Frames {
             stream,
             watches,
             listening: Some(tokio::spawn(listening)),
+            stay,
+            is_sent_away: false,
             is_over: false,
             method,
             context: self.clone(),
@@ -95,6 +101,9 @@ struct Frames {
     watches: OpenWatches,
     /// Passes the client's requests to the core, until it sends no more.
     listening: Option<JoinHandle<Option<Status>>>,
+    /// Resolves when the client shall resume at another member.
+    stay: Option<BoxFuture<'static, ()>>,
+    is_sent_away: bool,
     is_over: bool,
     /// The method's index in the counters.
     method: Option<usize>,
@@ -102,6 +111,14 @@ struct Frames {
 }
 
 impl Frames {
+    fn poll_stay(&mut self, cx: &mut Context<'_>) {
+        if self.stay.as_mut().is_some_and(|stay| stay.as_mut().poll(cx).is_ready()) {
+            self.stay = None;
+            self.is_sent_away = true;
+            self.stream.send_away();
+        }
+    }
+
     /// Returns the status with which the client's requests end the stream, if they do.
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
         let Some(listening) = &mut self.listening else { return Poll::Pending };
@@ -122,9 +139,14 @@ impl Stream for Frames {
         if self.is_over {
             return Poll::Ready(None);
         }
+        self.poll_stay(cx);
         let end = match self.poll_end(cx) {
             Poll::Ready(end) => end,
             Poll::Pending => match ready!(self.stream.poll_recv(cx)) {
+                // Clients resume their watches after an error, and not after a cancellation.
+                Some(frame) if self.is_sent_away && is_last(&frame) => {
+                    Status::unavailable(SENT_AWAY)
+                }
                 Some(mut frame) => {
                     let Self { watches, context, .. } = &mut *self;
                     watches.handle_response(context.core.accounts(), &mut frame);
@@ -137,6 +159,11 @@ impl Stream for Frames {
         self.is_over = true;
         Poll::Ready(Some(Err(end)))
     }
+}
+
+/// Whether the core ends the stream with this frame.
+const fn is_last(frame: &pb::WatchResponse) -> bool {
+    frame.canceled && !frame.created && frame.watch_id == NO_WATCH
 }
 
 impl Drop for Frames {

@@ -23,7 +23,7 @@ use crate::accounts::{Accounts, CallFigures};
 /// With so many unanswered creations, a stream is not read until its client reads.
 const CREATIONS_MAX: usize = 8_192;
 /// The ID in a response that ends all watches.
-const NO_WATCH: i64 = -1;
+pub(super) const NO_WATCH: i64 = -1;
 
 /// A creation that waits for its answer.
 struct Creation {

@@ -5,7 +5,8 @@
 //! | hears no other member | two election timeouts; three and a half without fast failover |
 //! | applies none of its committed entries | five election timeouts, and the delay of an input |
 //!
-//! A member is checked when it sends a message, which shows that it runs.
+//! A member is checked when it sends a message, which shows that it runs. While it is unfit, it
+//! admits no call of etcd's client that has not tried another endpoint.
 
 use std::collections::BTreeMap;
 
@@ -122,6 +123,10 @@ impl Observer for Fitness {
             ShellObservation::Noted { member, note: Note::Fitness { unfit, .. } } => {
                 self.member(member).unfit = *unfit;
                 self.member(member).stuck_since = at;
+            }
+            ShellObservation::FirstAttemptAdmitted { member, call, .. } => {
+                let Some(unfit) = self.member(member).unfit else { return Ok(()) };
+                return late(format!("member {member} keeps the new call {}: {unfit:?}", call.0));
             }
             ShellObservation::AtRest(rest) => {
                 return rest.quorum.iter().try_for_each(|id| self.check_at_rest(*id));

@@ -5,7 +5,7 @@
 //!                                    |   reconfig, version, compaction, bounds, progress,
 //!                                    |   liveness, history, retention, admin, etcd, facts,
 //!                                    |   prompt, failover, rest, replies, catch-up, fitness,
-//!                                    |   abandoned, admission, cause: at once
+//!                                    |   abandoned, failed-write, admission, cause: at once
 //!                                    +-- Recorder --at the end--> linear, watch, locks, restore
 //! ```
 //!
@@ -44,6 +44,7 @@ pub mod durability;
 mod earliest;
 mod etcd_member;
 mod facts;
+mod failed_writes;
 mod failover;
 mod fitness;
 mod history;
@@ -145,6 +146,7 @@ list_oracles! {
     failover: failover::Failover,
     fitness: fitness::Fitness,
     abandoned: abandoned::Abandoned,
+    failed_writes: failed_writes::FailedWrites,
     rest: rest::AtRest,
     replies: replies::Replies,
     catch_up: catch_up::CatchUp,
@@ -192,6 +194,7 @@ impl Oracles {
             lease: lease::Lease::new(pace),
             liveness: liveness::Liveness::new(pace),
             fitness: fitness::Fitness::new(pace),
+            failed_writes: failed_writes::FailedWrites::new(pace),
             causes: cause::Causes::new(pace),
             rights: auth::Rights::new(pace),
             admin: admin::Admin::new(pace.election_timeout),

@@ -10,10 +10,11 @@
 
 use quorate_core::Request;
 use quorate_core::error::Refusal;
-use quorate_core::ids::Token;
+use quorate_core::ids::{StreamId, Token};
 use quorate_core::member::{Note, StateInput};
 use quorate_core::redirects::{self, Attempt, Kind};
 use quorate_core::time::Duration;
+use quorate_proto::etcdserverpb::WatchResponse;
 
 use super::{CallPurpose, OpenCall, ToClient, ToMember};
 use crate::world::driver::{Event, MILLISECOND, World};
@@ -21,6 +22,7 @@ use crate::world::factory::Factory;
 use crate::world::observe::{CallId, Observer, Operation, Outcome, Verdict};
 use crate::world::plan::Setup;
 use crate::world::queue::Class;
+use crate::world::shell_observation::ShellObservation;
 
 /// The pause of etcd's client between two attempts, and the most attempts that it makes.
 const PAUSE: u64 = 25 * MILLISECOND;
@@ -74,7 +76,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         if redirects.handle_attempt(attempt, fingerprint) == redirects::Verdict::Admit {
             match message {
                 ToMember::Call(call, _) => {
-                    self.clients.calls.get_mut(&call)?.admitted = Some(attempt)
+                    let open = self.clients.calls.get_mut(&call)?;
+                    open.admitted = Some(attempt);
+                    if open.attempts.count == 1 {
+                        let member = self.nodes[node].id();
+                        self.tell_shell(&ShellObservation::FirstAttemptAdmitted { member, call });
+                    }
                 }
                 ToMember::Open(id, _) => {
                     self.clients.streams.get_mut(&id)?.admitted = Some(attempt)
@@ -142,7 +149,11 @@ impl<F: Factory, O: Observer> World<F, O> {
             return;
         };
         let mut ends = |at: usize, admitted: &mut Option<Attempt>| {
-            at == node && admitted.take_if(|attempt| redirects.ends(clock, *attempt)).is_some()
+            let ends = |attempt: &mut Attempt| match attempt.kind {
+                Kind::Renewals => redirects.ends_renewals(clock, *attempt, attempt.at),
+                _ => redirects.ends(clock, *attempt),
+            };
+            at == node && admitted.take_if(ends).is_some()
         };
         let (calls, streams) = (clients.calls.iter_mut(), clients.streams.iter_mut());
         let calls: Vec<_> =
@@ -153,7 +164,33 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.end_at_member(call);
             self.answer(node, call, Outcome::Unknown);
         }
-        streams.into_iter().for_each(|stream| self.break_stream(stream));
+        for stream in streams {
+            self.clients.streams.entry(stream).and_modify(|open| open.is_sent_away = true);
+            self.give_state(node, StateInput::StreamSentAway { stream });
+        }
+    }
+
+    /// Whether this is the last frame of a stream that is sent away.
+    pub(in crate::world) fn is_end_of_stay(&self, stream: StreamId, frame: &WatchResponse) -> bool {
+        let is_last = frame.canceled && !frame.created && frame.watch_id == -1;
+        is_last && self.clients.streams.get(&stream).is_some_and(|open| open.is_sent_away)
+    }
+
+    /// Ends a stream with an error, after the frames that are on their way.
+    pub(in crate::world) fn end_stream(&mut self, node: usize, stream: StreamId) {
+        self.pass_on(node, stream, ToClient::Broken(stream));
+        self.close_at_member(node, stream);
+    }
+
+    /// Tells a member's state the deadline that a call carries.
+    pub(super) fn tell_deadline(&mut self, node: usize, call: CallId) {
+        let Some(open) = self.clients.calls.get(&call) else { return };
+        let is_workers = matches!(open.purpose, CallPurpose::Planned(..));
+        if !is_workers || !self.has_etcd_clients() || !self.nodes[node].config.expires_proposals {
+            return;
+        }
+        let at = self.nodes[node].clock.local(open.attempts.gives_up_at);
+        self.give_state(node, StateInput::Deadline { token: Token(call.0), at });
     }
 
     /// Tells a member's state that a call has ended. The shell needs no message for that, because

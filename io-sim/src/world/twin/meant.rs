@@ -72,6 +72,7 @@ const MEANT: &[&str] = &[
     "replica.priorities.failures",
     // These name a term or an entry of the past, in which the twin did not run.
     "replica.lag.persisted",
+    "replica.leader_clock.best",
     "replica.priorities.leader.priority",
     "replica.node.acknowledged",
     "replica.node.asked_votes_in",

@@ -7,9 +7,9 @@ use quorate_core::output::Batch;
 use quorate_core::storage::{Table, Write};
 use quorate_io_tokio::disk::store::Store;
 use quorate_io_tokio::disk::{CompactionPriority, StateWrite as _};
-use quorate_proto::etcdserverpb::StatusResponse;
-use tonic::Code;
+use quorate_proto::etcdserverpb::{LeaseKeepAliveRequest, StatusResponse};
 use tonic::transport::Channel;
+use tonic::{Code, Request};
 
 use crate::support::api::{Api, ClientPort, agreed_state, leader_of};
 use crate::support::files::{MIB, SmallDisk, copy_folder, files, noise, used};
@@ -120,6 +120,16 @@ impl ClientPort for ForJava<'_> {
     }
 }
 
+/// Renewals go on, also if they require a leader, and a watch does not stay silent for ever.
+fn check_streams_at_a_low_disk(api: &Api, id: i64) {
+    let mut request = Request::new(tokio_stream::once(LeaseKeepAliveRequest { id }));
+    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let mut renewals = api.answer(api.leases().lease_keep_alive(request)).unwrap();
+    assert_eq!(api.wait(renewals.message()).unwrap().unwrap().ttl, 600);
+    let ended = api.changes_until(i64::MAX).map(drop).expect_err("it would be silent");
+    assert_eq!(ended.message(), "there is no connection available");
+}
+
 #[test]
 fn one_full_disk_is_tolerated_and_two_refuse_writes() {
     let mut cluster = Cluster::prepare(3, &Options::steady(&[]));
@@ -156,6 +166,8 @@ fn one_full_disk_is_tolerated_and_two_refuse_writes() {
     let java = Api::new(ForJava(member));
     let refused = format!("{:?}", java.put("k", vec![1]));
     assert!(refused.contains("REFUSED_STREAM"), "gRPC would not repeat {refused}");
+    assert!(format!("{:?}", java.range_all(false)).contains("REFUSED_STREAM"));
+    check_streams_at_a_low_disk(&apis[full], apis[other].grant(600).unwrap());
     java.range_all(true).expect("what it has");
     assert_eq!(member.metric("quorate_disk_low"), 1.0);
     member.wait_for_log("the disk is nearly full, with 2");

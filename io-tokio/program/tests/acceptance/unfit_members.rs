@@ -14,6 +14,7 @@ use tonic::{Code, Request};
 use crate::hung_disk::start_with_hang_files;
 use crate::support::api::leader_of;
 use crate::support::ctl::Ctl;
+use crate::support::following::Following;
 use crate::support::wire::Exchange;
 use crate::support::{Cluster, Member, Options, assert_eventually, require_quorate, wait_for};
 
@@ -38,6 +39,11 @@ fn with<T>(name: &'static str, value: &str, message: T) -> Request<T> {
     request
 }
 
+fn next_event(watch: &Following) -> Vec<String> {
+    let lines = std::iter::from_fn(|| watch.next_line());
+    lines.filter(|line| !line.starts_with("progress notify")).take(3).collect()
+}
+
 #[test]
 fn member_with_a_hung_disk_sends_away_only_clients_that_can_go() {
     require_quorate();
@@ -46,17 +52,32 @@ fn member_with_a_hung_disk_sends_away_only_clients_that_can_go() {
     let leader = leader_of(&cluster);
     let (member, hang_file) = (&cluster.members[(leader + 1) % 3], &hang_files[(leader + 1) % 3]);
     let watches = Vec::from_iter((0..6).map(|_| ctl.follow(&["watch", "key", "--rev=1"])));
+    let idle = ctl.at(member.url()).follow(&["watch", "idle", "--rev=1"]);
+    let api = member.api();
+    api.put_until_acked("idle", b"old");
+    assert_eq!(idle.next_lines(3), ["PUT", "idle", "old"]);
+    api.put("other", vec![]).unwrap();
+    let revision = api.put("other", vec![]).unwrap();
+    // Watches that are made later would begin behind the compaction.
+    wait_for("all watches", || {
+        let count = |member: &Member| {
+            let all = member.metric("etcd_debugging_mvcc_watcher_total");
+            all - member.metric("etcd_debugging_mvcc_slow_watcher_total")
+        };
+        cluster.members.iter().map(count).sum::<f64>() == 7.0
+    });
+    api.compact(revision).unwrap();
     fs::write(hang_file, b"").unwrap();
     cluster.members[leader].api().put_until_acked("key", b"news");
     assert_eventually(&ServingStatus::NotServing, || health(member));
     member.wait_for_log("its disk lacks entries that a majority has");
     assert_eq!(member.metric("quorate_unfit"), 1.0);
 
+    assert_eq!(idle.next_lines(1), [format!("progress notify: {revision}")]);
     for watch in watches {
-        assert_eq!(watch.next_lines(3), ["PUT", "key", "news"]);
+        assert_eq!(next_event(&watch), ["PUT", "key", "news"]);
         assert_eq!(ctl.run(&["put", "other", "value"]).trim(), "OK");
     }
-    let api = member.api();
     let read = |serializable| {
         let range = RangeRequest { key: "key".into(), serializable, ..RangeRequest::default() };
         api.answer(api.kv().range(with("quorate-repeats", "true", range)))
@@ -78,6 +99,8 @@ fn member_with_a_hung_disk_sends_away_only_clients_that_can_go() {
     assert_eq!(health_within(member, "10S"), ServingStatus::NotServing);
     fs::remove_file(hang_file).unwrap();
     assert_eq!(health_within(member, "2M"), ServingStatus::Serving, "a patient check waits");
+    api.put_until_acked("idle", b"new");
+    assert_eq!(next_event(&idle), ["PUT", "idle", "new"]);
 }
 
 #[test]

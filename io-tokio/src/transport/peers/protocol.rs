@@ -91,7 +91,7 @@ pub(super) struct Suspicion {
 }
 
 /// The facts that a sender adds to a suspicion, an append, a heartbeat or a response.
-#[derive(Clone, Copy, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message)]
 pub(super) struct Hints {
     /// Its `--leader-priority`.
     #[prost(sint64, tag = "1")]
@@ -119,6 +119,12 @@ pub(super) struct Hints {
     /// With a heartbeat: the term of the entry that it commits, or 0.
     #[prost(uint64, tag = "9")]
     pub(super) commit_term: u64,
+    /// With an append or a heartbeat: the leader's clock in microseconds, or 0.
+    #[prost(uint64, tag = "10")]
+    pub(super) leader_clock: u64,
+    /// With proposals: the time on that clock at which each expires, or 0.
+    #[prost(uint64, repeated, tag = "11")]
+    pub(super) expiries: Vec<u64>,
 }
 
 /// A frame to the member that has connected.

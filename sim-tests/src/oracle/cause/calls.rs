@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::error::Refusal;
 use quorate_core::ids::{MemberId, Token};
-use quorate_core::member::{StateInput, StateOutput, ToReplica};
+use quorate_core::member::{Note, StateInput, StateOutput, ToReplica};
 use quorate_core::tight_limits::TightLimit;
 use quorate_core::time::Time;
 use quorate_core::{Request, Response};
@@ -201,15 +201,25 @@ impl Calls {
         seen: &ShellObservation<'_>,
     ) {
         match *seen {
-            ShellObservation::Fed { member, input, .. } => {
-                self.follow_input(truth, now, member, input)
-            }
             ShellObservation::Emitted {
                 output: StateOutput::Respond { token, .. } | StateOutput::ReadReady { token, .. },
                 ..
             } => _ = self.open.entry(*token).and_modify(|call| call.waits_since = None),
             ShellObservation::Troubled { member, trouble: Trouble::LostProposal, .. } => {
                 self.at(member).for_each(|call| call.may_be_lost = true);
+            }
+            ShellObservation::Noted { note: Note::ProposalsExpired { from, .. }, .. } => {
+                // Only a write that was held up may expire.
+                for call in self.at(*from) {
+                    call.may_be_lost |= call.hindered_until(truth) >= call.called_at;
+                }
+            }
+            ShellObservation::Fed { input: StateInput::Deadline { token, at }, clock, .. } => {
+                let Some(call) = self.open.get_mut(token) else { return };
+                call.may_be_lost |= at.since(clock) <= truth.timing.response_max;
+            }
+            ShellObservation::Fed { member, input, .. } => {
+                self.follow_input(truth, now, member, input)
             }
             ShellObservation::Published(view) => {
                 self.note_pending(truth, now, view.facts().member, view.facts().pending);

@@ -14,6 +14,7 @@ mod calls;
 mod events;
 mod excuses;
 mod leaders;
+mod remedies;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -49,6 +50,7 @@ struct Checks {
     alarms: alarms::Alarms,
     events: events::Events,
     waits: waits::Waits,
+    remedies: remedies::Remedies,
 }
 
 impl Causes {
@@ -59,6 +61,7 @@ impl Causes {
 
 impl Checks {
     fn check(&mut self, now: Time, seen: &Observation) -> Checked {
+        self.remedies.follow(now, seen);
         self.calls.observe(&self.truth, now, seen)?;
         self.leaders.observe(&mut self.truth, now, seen)?;
         self.alarms.observe(&self.truth, now, seen)
@@ -69,12 +72,14 @@ impl Checks {
         self.calls.follow_shell(truth, now, seen);
         self.leaders.follow_shell(truth, now, seen);
         self.events.follow_shell(now, seen);
+        self.remedies.follow_shell(truth, now, seen);
         match *seen {
             ShellObservation::Elapsed { idle_since, .. } => {
                 let elapsed = Elapsed { now, idle_since };
                 self.events.check(truth, elapsed)?;
                 self.waits.check(truth, elapsed)?;
                 self.calls.check(truth, elapsed)?;
+                self.remedies.check(truth, now)?;
                 leaders::check_elected(truth, elapsed)
             }
             ShellObservation::Noted { member, note } => {

@@ -166,6 +166,10 @@ pub(super) const ELECTION_MAX: Span = Span::Elections(10);
 pub(super) const RECOVERY_MAX: Span = Span::Elections(2);
 pub(super) const SNAPSHOT_MAX: Span = Span::Heartbeats(15);
 pub(super) const REPAIR_MAX: Span = Span::Elections(20);
+/// Followers that have missed their leader for long enough agree on a candidate.
+pub(super) const AGREEMENT_MAX: Span = Span::Heartbeats(2);
+/// It counts from the start of the fault, and includes the rest after an earlier handover.
+pub(super) const HUNG_LEADER_MAX: Span = Span::Elections(3);
 /// The leader learns of a disk's space, and decides.
 pub(super) const REPORT_MAX: Span = Span::Millis(2_000);
 /// The leader turns from a follower that has failed to another one.

@@ -1,0 +1,135 @@
+//! A leader that has failed is replaced in time, however long its fault lasts.
+//!
+//! The other checks excuse a delay until its cause has ended. These deadlines count from its start,
+//! as in `docs/failover.md` under "When the leader fails":
+//!
+//! | The leader | By the deadline |
+//! |---|---|
+//! | is silent towards all other voters, which are sound | one of them has asked for votes |
+//! | has a hung disk, while a majority has the entry | it leads no longer |
+
+use std::collections::{BTreeMap, VecDeque};
+
+use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::time::{Duration, Time};
+use quorate_io_sim::world::observe::{Observation, Sent};
+use quorate_io_sim::world::shell_observation::ShellObservation;
+use quorate_proto::raftpb::MessageType;
+
+use super::Checked;
+use super::table::{AGREEMENT_MAX, Effect, HUNG_LEADER_MAX, Span};
+use super::truth::Truth;
+
+#[derive(Debug, Default)]
+struct Member {
+    /// When it last heard each peer, and whether that one was its leader.
+    heard: BTreeMap<MemberId, (Time, bool)>,
+    /// The longest time for which a living leader was silent. It tolerates twice that.
+    silence_max: Duration,
+    /// The number and the first entry of each batch that its log has not synced.
+    unsynced: VecDeque<(u64, LogIndex)>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Remedies {
+    members: BTreeMap<MemberId, Member>,
+    votes_asked_at: Time,
+    /// The leader, a committed entry that its disk lacks, and since when.
+    hung: Option<(MemberId, LogIndex, Time)>,
+}
+
+impl Remedies {
+    pub(super) fn follow(&mut self, now: Time, seen: &Observation) {
+        match seen {
+            Observation::Sent(Sent { kind: MessageType::MsgPreVote, .. }) => {
+                self.votes_asked_at = now;
+            }
+            Observation::Stopped { member, .. } => _ = self.members.remove(member),
+            Observation::Role { .. } => self.hung = None,
+            Observation::Persisting { member, number, entries, .. } => {
+                let first = entries.first().map(|entry| (*number, entry.index));
+                self.members.entry(*member).or_default().unsynced.extend(first);
+            }
+            Observation::Persisted { member, number } => {
+                let unsynced = &mut self.members.entry(*member).or_default().unsynced;
+                unsynced.retain(|(other, _)| other > number);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn follow_shell(&mut self, truth: &Truth, now: Time, seen: &ShellObservation<'_>) {
+        let ShellObservation::Took(Sent { from, to, kind, .. }) = *seen else { return };
+        let member = self.members.entry(to).or_default();
+        let is_leaders = matches!(kind, MessageType::MsgApp | MessageType::MsgHeartbeat)
+            || truth.members.get(&to).is_some_and(|it| it.role.leader == Some(from));
+        let Some((then, true)) = member.heard.insert(from, (now, is_leaders)) else { return };
+        // After a longer silence, etcd would have replaced that leader as well.
+        if now.since(then) < truth.timers.longest(Span::Elections(2)) {
+            member.silence_max = member.silence_max.max(now.since(then));
+        }
+    }
+
+    pub(super) fn check(&mut self, truth: &Truth, now: Time) -> Checked {
+        if let Some((leader, since)) = self.overdue_election(truth, now) {
+            let ms = now.since(since).as_millis();
+            return Err(format!("member {leader} is silent for {ms} ms, but nobody stands"));
+        }
+        self.check_disk(truth, now)
+    }
+
+    /// Returns a leader that all other voters should have given up, and the start of its silence.
+    fn overdue_election(&self, truth: &Truth, now: Time) -> Option<(MemberId, Time)> {
+        let role = truth.leadership.0;
+        let leader = role.leader.filter(|_| truth.config.has_fast_failover)?;
+        let voters = &truth.members.values().find(|it| it.role.leader == Some(leader))?.voters;
+        let others = || voters.iter().copied().filter(|voter| *voter != leader);
+        let (heartbeat, election) =
+            (truth.config.heartbeat_interval, truth.config.election_timeout);
+        let mut tolerance = truth.timers.pace.longest(3 * heartbeat.max(election / 10));
+        let (mut first, mut last) = (Time::FAR, Time::ZERO);
+        for id in others() {
+            let (known, member) = (truth.members.get(&id)?, self.members.get(&id)?);
+            if (known.role.term, known.role.leader, &known.voters)
+                != (role.term, Some(leader), voters)
+            {
+                return None;
+            }
+            let (heard_at, _) = *member.heard.get(&leader)?;
+            (first, last) = (first.min(heard_at), last.max(heard_at));
+            tolerance = tolerance.max(2 * member.silence_max);
+        }
+        let due = last + tolerance + truth.timers.longest(AGREEMENT_MAX);
+        // Raft's own timeouts take over after an election timeout.
+        if now <= due || due >= first + truth.timers.shortest(Span::Elections(1)) {
+            return None;
+        }
+        if voters.len() < 3 || self.votes_asked_at + election >= first {
+            return None;
+        }
+        let is_sound = |one| {
+            truth.at(one, Effect::NotCapable) < first
+                && others().all(|other| truth.between(one, other, Effect::Absence) < first)
+        };
+        others().all(is_sound).then_some((leader, last))
+    }
+
+    fn check_disk(&mut self, truth: &Truth, now: Time) -> Checked {
+        let owed = truth.leading().and_then(|(id, leader)| {
+            let (_, index) = *self.members.get(&id)?.unsynced.front()?;
+            (index <= leader.committed).then_some((id, index))
+        });
+        let Some((id, index)) = owed else { return Ok(()) };
+        let known = self.hung.filter(|hung| (hung.0, hung.1) == (id, index));
+        let (.., since) = *self.hung.insert(known.unwrap_or((id, index, now)));
+        // A leader that does not run cannot hand over.
+        let runs_since = since.max(truth.at(id, Effect::Candidacy));
+        if now <= runs_since + truth.timers.longest(HUNG_LEADER_MAX) {
+            return Ok(());
+        }
+        let ms = now.since(since).as_millis();
+        Err(format!(
+            "member {id} still leads, although its disk has lacked entry {index} for {ms} ms"
+        ))
+    }
+}
