@@ -148,18 +148,7 @@ func (g goClient) startSession(ctx context.Context, m *machine, l *load) error {
 	if err != nil {
 		return err
 	}
-	var renewals <-chan *clientv3.LeaseKeepAliveResponse
-	err = openOn(ctx, m, func(ctx context.Context) (_ uint64, err error) {
-		lessor := clientv3.NewLease(g.Client)
-		context.AfterFunc(ctx, func() { _ = lessor.Close() })
-		if renewals, err = lessor.KeepAlive(ctx, lease.ID); err != nil {
-			return 0, err
-		}
-		if first := <-renewals; first != nil {
-			return first.MemberId, nil
-		}
-		return 0, errors.New("the lease is not renewed")
-	})
+	renewals, err := renewOn(ctx, m, g.Client, lease.ID)
 	if err != nil {
 		return err
 	}
@@ -170,4 +159,23 @@ func (g goClient) startSession(ctx context.Context, m *machine, l *load) error {
 		l.recordSession(lease.ID, false)
 	}()
 	return nil
+}
+
+// Gives the client a stream of renewals at the member, and keeps the lease alive with it.
+func renewOn(
+	ctx context.Context, m *machine, client *clientv3.Client, lease clientv3.LeaseID,
+) (renewals <-chan *clientv3.LeaseKeepAliveResponse, err error) {
+	err = openOn(ctx, m, func(ctx context.Context) (_ uint64, err error) {
+		lessor := clientv3.NewLease(client)
+		client.Lease = lessor
+		context.AfterFunc(ctx, func() { _ = lessor.Close() })
+		if renewals, err = lessor.KeepAlive(ctx, lease); err != nil {
+			return 0, err
+		}
+		if first := <-renewals; first != nil {
+			return first.MemberId, nil
+		}
+		return 0, errors.New("the lease is not renewed")
+	})
+	return renewals, err
 }

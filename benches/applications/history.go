@@ -104,19 +104,22 @@ func (h *history) complete(ctx context.Context, member *clientv3.Client, name st
 		}
 		h.Sessions[lease] = isAlive && remaining.TTL >= 0
 	}
-	h.Committed, err = readCommitted(ctx, member, name)
+	h.Committed, err = readCommitted(ctx, member, name, 1)
 	return err
 }
 
 // Reads all writes of a load from a member. Kubernetes wraps values, so they are searched for.
-func readCommitted(ctx context.Context, member *clientv3.Client, name string) ([]event, error) {
+func readCommitted(
+	ctx context.Context, member *clientv3.Client, name string, firstRevision int64,
+) ([]event, error) {
 	last, err := member.Put(ctx, "last", "")
 	if err != nil {
 		return nil, err
 	}
 	pattern := regexp.MustCompile("<" + name + ` \d+>`)
 	var events []event
-	for response := range member.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(1)) {
+	responses := member.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(firstRevision))
+	for response := range responses {
 		for _, e := range response.Events {
 			if e.Kv.ModRevision == last.Header.Revision {
 				return events, nil

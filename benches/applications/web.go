@@ -13,11 +13,13 @@ import (
 type web struct {
 	client *http.Client
 	base   string
+	// The result of a login, if the server requires one.
+	token string
 }
 
 func (c *cluster) web(base string) web {
 	transport := &http.Transport{TLSClientConfig: c.tls, MaxIdleConnsPerHost: 16}
-	return web{&http.Client{Transport: transport}, base}
+	return web{client: &http.Client{Transport: transport}, base: base}
 }
 
 // Returns the body of a successful response, which ends with the context.
@@ -28,6 +30,9 @@ func (w web) open(ctx context.Context, method, path, body string) (io.ReadCloser
 	}
 	if method == "PATCH" {
 		request.Header.Set("Content-Type", "application/merge-patch+json")
+	}
+	if w.token != "" {
+		request.Header.Set("Authorization", w.token)
 	}
 	response, err := w.client.Do(request)
 	if err != nil {
