@@ -1,4 +1,4 @@
-// Starts the members and the gateway, and asks them as an operator would.
+// Starts the members and the gateway or HAProxy, and asks them as an operator would.
 
 package main
 
@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -16,13 +17,29 @@ import (
 	"go.uber.org/zap"
 )
 
-const gatewayEndpoint = "127.0.0.1:23790"
+const (
+	gatewayEndpoint = "127.0.0.1:23790"
+	user            = "root"
+)
+
+// The timers of the health checks have their defaults.
+const haproxyConfig = `
+listen members
+	bind ` + gatewayEndpoint + `
+	balance roundrobin
+	option httpchk GET /health
+	timeout connect 5s
+	timeout client 1h
+	timeout server 1h
+`
 
 type cluster struct {
 	scenario
 	tls          *tls.Config
 	voters       []*machine
 	machineCount int
+	// This is empty while authentication is off.
+	password string
 }
 
 func startCluster(ctx context.Context, s scenario) (*cluster, error) {
@@ -30,7 +47,11 @@ func startCluster(ctx context.Context, s scenario) (*cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &cluster{scenario: s, tls: config}
+	c := &cluster{scenario: s}
+	// aetcd has no TLS, and a client's certificate would take the place of its password.
+	if !s.isStory() {
+		c.tls = config
+	}
 	for range 3 {
 		m, err := c.createMachine()
 		if err != nil {
@@ -48,10 +69,45 @@ func startCluster(ctx context.Context, s scenario) (*cluster, error) {
 			return nil, err
 		}
 	}
-	if s.route == gateway {
+	if s.hasPassword {
+		if err := c.enableAuthentication(ctx); err != nil {
+			return nil, err
+		}
+	}
+	switch s.route {
+	case gateway:
 		return c, c.startGateway(ctx)
+	case haproxy:
+		return c, c.startHAProxy(ctx)
 	}
 	return c, nil
+}
+
+func (c *cluster) scheme() string {
+	if c.tls == nil {
+		return "http://"
+	}
+	return "https://"
+}
+
+func (c *cluster) enableAuthentication(ctx context.Context) error {
+	c.password = "secret"
+	admin := c.voters[0].admin
+	if _, err := admin.UserAdd(ctx, user, c.password); err != nil {
+		return err
+	}
+	if _, err := admin.UserGrantRole(ctx, user, "root"); err != nil {
+		return err
+	}
+	if _, err := admin.AuthEnable(ctx); err != nil {
+		return err
+	}
+	return onEach(c.voters, c.connectAdmin)
+}
+
+func (c *cluster) connectAdmin(m *machine) (err error) {
+	m.admin, err = clientv3.New(c.clientConfig(m.endpoint()))
+	return err
 }
 
 func (c *cluster) createMachine() (*machine, error) {
@@ -60,8 +116,8 @@ func (c *cluster) createMachine() (*machine, error) {
 	return m, errors.Join(m.createNetwork(), m.createDisk(c.fault == hungDisk))
 }
 
-func (c *cluster) start(m *machine) (err error) {
-	if m.admin, err = clientv3.New(c.clientConfig(m.endpoint())); err != nil {
+func (c *cluster) start(m *machine) error {
+	if err := c.connectAdmin(m); err != nil {
 		return err
 	}
 	var urls, namedURLs []string
@@ -69,29 +125,63 @@ func (c *cluster) start(m *machine) (err error) {
 		urls = append(urls, voter.peerURL())
 		namedURLs = append(namedURLs, voter.name+"="+voter.peerURL())
 	}
-	if c.suite == goOnEtcd {
-		return m.start(*etcdPath, []string{"--initial-cluster=" + strings.Join(namedURLs, ",")})
+	program, flags := *quoratePath, []string{"--initial-cluster=" + strings.Join(namedURLs, ",")}
+	switch {
+	case c.suite == goOnEtcd:
+		program = *etcdPath
+	case c.suite == keepingClients:
+		flags = append(flags, "--send-clients-away=false")
+	case !c.isStory():
+		flags = []string{"--join=" + strings.Join(urls, ","), "--replace-after=3s"}
 	}
-	flags := []string{"--join=" + strings.Join(urls, ","), "--replace-after=3s"}
-	return m.start(*quoratePath, flags)
+	// Dozens of logins at the default cost would delay the other stories.
+	if c.hasPassword {
+		flags = append(flags, "--bcrypt-cost=4")
+	}
+	return m.start(program, c.scheme(), flags)
 }
 
 func (c *cluster) startGateway(ctx context.Context) error {
-	command := exec.Command(*quoratePath, "gateway", "start",
-		"--cacert="+caFile, "--cert="+certFile, "--key="+keyFile)
-	if c.suite == goOnEtcd {
+	command := exec.Command(*quoratePath, "gateway", "start")
+	switch {
+	case c.suite == goOnEtcd:
 		command = exec.Command(*etcdPath, "gateway", "start")
+	case c.tls != nil:
+		command.Args = append(command.Args,
+			"--cacert="+caFile, "--cert="+certFile, "--key="+keyFile)
+	case c.hasPassword:
+		command.Args = append(command.Args, "--user="+user+":"+c.password)
 	}
 	command.Args = append(command.Args, "--listen-addr="+gatewayEndpoint,
 		"--endpoints="+strings.Join(c.voterEndpoints(), ","))
 	if err := spawn("gateway", command); err != nil {
 		return err
 	}
-	return c.web("https://"+gatewayEndpoint).waitFor(ctx, "/version")
+	return c.web(c.scheme()+gatewayEndpoint).waitFor(ctx, "/version")
+}
+
+func (c *cluster) startHAProxy(ctx context.Context) error {
+	config := haproxyConfig
+	for _, m := range c.voters {
+		config += fmt.Sprintf("\tserver %s %s check\n", m.name, m.endpoint())
+	}
+	if err := os.WriteFile(logPath("haproxy.cfg"), []byte(config), 0o644); err != nil {
+		return err
+	}
+	// Without a limit, HAProxy allocates memory for as many connections as it may open files.
+	command := exec.Command("haproxy", "-n", "2000", "-f", logPath("haproxy.cfg"))
+	if err := spawn("haproxy", command); err != nil {
+		return err
+	}
+	return c.web(c.scheme()+gatewayEndpoint).waitFor(ctx, "/version")
 }
 
 func (c *cluster) clientConfig(endpoints ...string) clientv3.Config {
-	return clientv3.Config{Endpoints: endpoints, TLS: c.tls, Logger: zap.NewNop()}
+	config := clientv3.Config{Endpoints: endpoints, TLS: c.tls, Logger: zap.NewNop()}
+	if c.password != "" {
+		config.Username, config.Password = user, c.password
+	}
+	return config
 }
 
 func (c *cluster) voterEndpoints() (endpoints []string) {

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"syscall"
 	"time"
 )
 
@@ -24,7 +23,21 @@ const (
 	allReplaced  fault = "all-replaced"
 	briefCut     fault = "cut-for-3s"
 	briefSplit   fault = "all-cut-for-3s"
+	inboundCut   fault = "inbound-cut"
+	allCut       fault = "all-cut"
+	lowDisk      fault = "low-disk"
 )
+
+// The faults that can end.
+var shortFaults = map[fault]struct{ begin, end func(*machine) error }{
+	cut:        {(*machine).cutFromPeers, (*machine).reconnect},
+	inboundCut: {(*machine).cutInbound, (*machine).reconnect},
+	allCut:     {(*machine).cutFromPeers, (*machine).reconnect},
+	hungDisk:   {(*machine).hangDisk, (*machine).thawDisk},
+	lowDisk:    {(*machine).lowerDisk, (*machine).freeDisk},
+	frozen:     {(*machine).freeze, (*machine).resume},
+	vanished:   {(*machine).unplug, (*machine).plugIn},
+}
 
 func (f fault) isSilent() bool  { return f == vanished || f == frozen }
 func (f fault) isBrief() bool   { return f == briefCut || f == briefSplit }
@@ -44,7 +57,7 @@ func (t *trial) inject(ctx context.Context) error {
 	case vanished:
 		return t.timed(t.victim.vanish)
 	case frozen:
-		return t.timed(func() error { return t.victim.command.Process.Signal(syscall.SIGSTOP) })
+		return t.timed(t.victim.freeze)
 	case briefCut:
 		return t.timed(func() error { return cutBriefly(ctx, t.victim) })
 	case briefSplit:
@@ -70,13 +83,14 @@ func (t *trial) timed(action func() error) error {
 	return action()
 }
 
-func cutBriefly(ctx context.Context, machines ...*machine) (err error) {
+func cutBriefly(ctx context.Context, machines ...*machine) error {
+	return errors.Join(onEach(machines, (*machine).cutFromPeers), sleep(ctx, 3*time.Second),
+		onEach(machines, (*machine).reconnect))
+}
+
+func onEach(machines []*machine, action func(*machine) error) (err error) {
 	for _, m := range machines {
-		err = errors.Join(err, m.cutFromPeers())
-	}
-	err = errors.Join(err, sleep(ctx, 3*time.Second))
-	for _, m := range machines {
-		err = errors.Join(err, m.reconnect())
+		err = errors.Join(err, action(m))
 	}
 	return err
 }
@@ -99,13 +113,15 @@ func (t *trial) replace(ctx context.Context, old *machine, stop func() error) er
 
 // A fault without effect would pass every other check.
 func (t *trial) checkFaultHadEffect(ctx context.Context) error {
-	if !t.fault.isLasting() {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	if _, err := t.victim.admin.Put(ctx, "probe", ""); err == nil {
+	if t.fault.isLasting() && t.victim.writesWithin(ctx, time.Second) {
 		return errors.New("the victim still writes")
 	}
 	return nil
+}
+
+func (m *machine) writesWithin(ctx context.Context, timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	_, err := m.admin.Put(ctx, "probe", "")
+	return err == nil
 }

@@ -6,6 +6,7 @@ package main
 import (
 	"fmt"
 	"os/exec"
+	"syscall"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
@@ -49,15 +50,19 @@ func (m *machine) createDisk(canHang bool) error {
 		mount -o loop %[1]s.ext4 %[1]s`, m.disk())
 }
 
-func (m *machine) start(program string, clusterFlags []string) error {
-	clientURL := "https://" + m.endpoint()
+func (m *machine) start(program, scheme string, clusterFlags []string) error {
+	clientURL := scheme + m.endpoint()
 	arguments := []string{
 		"--net=/run/netns/" + m.name, program,
 		"--name=" + m.name, "--data-dir=" + m.disk() + "/data",
 		"--listen-client-urls=" + clientURL, "--advertise-client-urls=" + clientURL,
 		"--listen-peer-urls=" + m.peerURL(), "--initial-advertise-peer-urls=" + m.peerURL(),
 	}
-	for _, prefix := range []string{"--", "--peer-"} {
+	prefixes := []string{"--peer-"}
+	if scheme == "https://" {
+		prefixes = append(prefixes, "--")
+	}
+	for _, prefix := range prefixes {
 		arguments = append(arguments, prefix+"client-cert-auth", prefix+"trusted-ca-file="+caFile,
 			prefix+"cert-file="+certFile, prefix+"key-file="+keyFile)
 	}
@@ -65,23 +70,35 @@ func (m *machine) start(program string, clusterFlags []string) error {
 	return spawn(m.name, m.command)
 }
 
-func (m *machine) cutFromPeers() error {
+func (m *machine) cutFromPeers() error { return m.filterPeers("drop", "drop") }
+
+// The member receives no data from its peers, but what it sends arrives. TCP would stop sending
+// after a few packets without its bare acknowledgements, which have 52 bytes.
+func (m *machine) cutInbound() error { return m.filterPeers("ip length != 52 drop", "accept") }
+
+func (m *machine) filterPeers(inbound, outbound string) error {
 	return shell(`nsenter --net=/run/netns/%[1]s nft '
 		add table ip cut
 		add chain ip cut in { type filter hook input priority 0; }
 		add chain ip cut out { type filter hook output priority 0; }
-		add rule ip cut in iif eth0 ip saddr %[2]s-%[3]s drop
-		add rule ip cut out oif eth0 ip daddr %[2]s-%[3]s drop'`,
-		m.name, hostOf(1), hostOf(machinesMax))
+		add rule ip cut in iif eth0 ip saddr %[2]s-%[3]s %[4]s
+		add rule ip cut out oif eth0 ip daddr %[2]s-%[3]s %[5]s'`,
+		m.name, hostOf(1), hostOf(machinesMax), inbound, outbound)
 }
 
 func (m *machine) reconnect() error {
 	return shell("nsenter --net=/run/netns/%s nft delete table ip cut", m.name)
 }
 
+func (m *machine) unplug() error { return shell("ip -n %s link set eth0 down", m.name) }
+func (m *machine) plugIn() error { return shell("ip -n %s link set eth0 up", m.name) }
+
+func (m *machine) freeze() error { return m.command.Process.Signal(syscall.SIGSTOP) }
+func (m *machine) resume() error { return m.command.Process.Signal(syscall.SIGCONT) }
+
 // The link goes first, so that nobody learns of the closed connections.
 func (m *machine) vanish() error {
-	if err := shell("ip -n %s link set eth0 down", m.name); err != nil {
+	if err := m.unplug(); err != nil {
 		return err
 	}
 	return m.command.Process.Kill()
@@ -94,7 +111,16 @@ func (m *machine) fillDisk() error {
 		! cat /dev/zero >%[1]s/filler`, m.disk())
 }
 
+// Leaves half of what Quorate requires on this disk, which is enough for etcd.
+func (m *machine) lowerDisk() error {
+	return shell(`fallocate -l $(($(df --output=avail -m %[1]s | tail -n 1) - 32))M %[1]s/filler`,
+		m.disk())
+}
+
+func (m *machine) freeDisk() error { return shell("rm %s/filler", m.disk()) }
+
 func (m *machine) hangDisk() error { return shell("fsfreeze --freeze %s", m.disk()) }
+func (m *machine) thawDisk() error { return shell("fsfreeze --unfreeze %s", m.disk()) }
 
 func thawDisks() {
 	// This fails for each disk that is not frozen.

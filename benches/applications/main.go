@@ -3,6 +3,7 @@
 //
 // The program starts itself once for each scenario, in new namespaces (sandbox.go). That process
 // starts members and clients, injects the fault (trial.go), and prints its rows of the table.
+// With -sweep, the scenarios are stories of faults that end (sweep.go).
 package main
 
 import (
@@ -27,6 +28,9 @@ var (
 	pythonPath  = flag.String("python", "target/accept-venv/bin/python", "Python with aetcd")
 	kubePath    = flag.String("kube-apiserver", "target/kube-apiserver/bin/kube-apiserver",
 		"Kubernetes' API server")
+	nodePath  = flag.String("node", "target/accept-node", "folder where npm has installed etcd3")
+	javaPath  = flag.String("java", "target/applications/java", "folder that java/build has filled")
+	isSweep   = flag.Bool("sweep", false, "look for harm from short faults, and measure nothing")
 	logsPath  = flag.String("logs", "target/applications/logs", "folder for logs and histories")
 	selection = flag.String("run", "", "regular expression that selects scenarios by name")
 	isListing = flag.Bool("list", false, "only name the scenarios")
@@ -51,7 +55,11 @@ func runSelected() error {
 	if err != nil {
 		return err
 	}
-	selected := slices.DeleteFunc(scenarios(), func(s scenario) bool {
+	list, run, report := scenarios, startSandbox, printTable
+	if *isSweep {
+		list, run, report = sampleStories, runAndCompare, printFindings
+	}
+	selected := slices.DeleteFunc(list(), func(s scenario) bool {
 		return !pattern.MatchString(s.name())
 	})
 	if len(selected) == 0 || flag.NArg() > 0 || *jobs < 1 {
@@ -63,8 +71,8 @@ func runSelected() error {
 		}
 		return nil
 	}
-	outcomes := runAll(selected)
-	printTable(selected, outcomes)
+	outcomes := runAll(selected, run)
+	report(selected, outcomes)
 	var failures []error
 	for i, o := range outcomes {
 		for _, failure := range o.Failures {
@@ -74,7 +82,7 @@ func runSelected() error {
 	return errors.Join(failures...)
 }
 
-func runAll(selected []scenario) []outcome {
+func runAll(selected []scenario, run func(context.Context, scenario) outcome) []outcome {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	outcomes := make([]outcome, len(selected))
@@ -87,7 +95,7 @@ func runAll(selected []scenario) []outcome {
 		}
 		running.Go(func() {
 			defer slots.Release(slotsFor(s))
-			outcomes[i] = startSandbox(ctx, s)
+			outcomes[i] = run(ctx, s)
 			log.Printf("%d/%d %s: %s", i+1, len(selected), s.name(), outcomes[i].summary())
 		})
 	}

@@ -10,6 +10,7 @@ import (
 
 type outcome struct {
 	Rows     []row
+	Findings []finding
 	Note     string
 	Failures []string
 }

@@ -48,7 +48,8 @@ func startSandbox(ctx context.Context, s scenario) outcome {
 }
 
 func runInSandbox() error {
-	all, name := scenarios(), os.Getenv(scenarioVariable)
+	all := slices.Concat(scenarios(), allStories(goOnQuorate, goOnEtcd, keepingClients))
+	name := os.Getenv(scenarioVariable)
 	index := slices.IndexFunc(all, func(s scenario) bool { return s.name() == name })
 	if os.Getpid() != 1 || index < 0 {
 		return errors.New(scenarioVariable + " is only for this program's own use")
@@ -64,6 +65,8 @@ func runInSandbox() error {
 	run := runTrial
 	if all[index].isLatency() {
 		run = measureLatency
+	} else if all[index].isStory() {
+		run = runStory
 	}
 	result, err := run(ctx, all[index])
 	if err != nil {
@@ -98,14 +101,17 @@ func shell(format string, arguments ...any) error {
 	return nil
 }
 
-// Starts a program, whose output goes to NAME.log.
+// Starts a program, whose output goes to NAME.log unless the caller reads it.
 func spawn(name string, command *exec.Cmd) error {
 	file, err := os.OpenFile(logPath(name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	command.Stdout, command.Stderr = file, file
+	command.Stderr = file
+	if command.Stdout == nil {
+		command.Stdout = file
+	}
 	return command.Start()
 }
 

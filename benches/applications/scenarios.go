@@ -16,15 +16,17 @@ const (
 	gateway      route = "gateway"
 	keepAlive    route = "keep-alive" // All endpoints, and gRPC's pings.
 	oneEndpoint  route = "one-endpoint"
+	haproxy      route = "haproxy"
 )
 
-// A suite says which server runs, and which clients.
+// A suite says which server runs, and which clients. A story always has all of its clients.
 type suite string
 
 const (
 	goOnQuorate     suite = "quorate"
 	goOnEtcd        suite = "etcd"
-	othersOnQuorate suite = "others" // Kubernetes, Patroni and Python.
+	othersOnQuorate suite = "others"          // Kubernetes, Patroni and Python.
+	keepingClients  suite = "quorate-keeping" // With --send-clients-away=false.
 )
 
 // A role is what the victim, the member that the fault hits, is at that time.
@@ -40,6 +42,9 @@ type scenario struct {
 	route route
 	fault fault
 	role  role
+	// Only the stories of the sweep have these.
+	duration    time.Duration
+	hasPassword bool
 }
 
 func scenarios() []scenario {
@@ -49,7 +54,7 @@ func scenarios() []scenario {
 		for _, f := range faults {
 			for _, role := range []role{leader, follower} {
 				for _, suite := range suites {
-					all = append(all, scenario{suite, r, f, role})
+					all = append(all, scenario{suite: suite, route: r, fault: f, role: role})
 				}
 			}
 		}
@@ -67,10 +72,14 @@ func scenarios() []scenario {
 }
 
 func (s scenario) name() string {
+	if s.isStory() {
+		return path.Join(string(s.suite), path.Join(s.choices()...))
+	}
 	return path.Join(string(s.suite), string(s.route), string(s.fault), string(s.role))
 }
 
 func (s scenario) isLatency() bool { return s.fault == noFault }
+func (s scenario) isStory() bool   { return s.duration > 0 }
 
 func (s scenario) isLeftOut() bool {
 	hitsAllAlike := s.fault == allReplaced || s.fault == briefSplit && s.route != oneEndpoint

@@ -48,7 +48,7 @@ func runTrial(ctx context.Context, s scenario) (outcome, error) {
 
 func (t *trial) endpoints() []string {
 	switch t.route {
-	case gateway:
+	case gateway, haproxy:
 		return []string{gatewayEndpoint}
 	case oneEndpoint:
 		return []string{t.victim.endpoint()}
