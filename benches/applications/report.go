@@ -35,7 +35,7 @@ func printTable(selected []scenario, outcomes []outcome) {
 			fmt.Printf("| %s | %s | %s | %s | %s | %d of %d | %d | %d | %s |\n",
 				s.name(), r.Client, seconds(r.Began), seconds(r.Ended), seconds(r.Watches),
 				r.FailedCalls, r.Calls, r.EndedWatches, r.LostSessions,
-				verdict(r.recovery(), s.goal()))
+				goals(s, r))
 		}
 	}
 	for _, o := range outcomes {
@@ -52,14 +52,17 @@ func seconds(duration time.Duration) string {
 	return fmt.Sprintf("%.1f", duration.Seconds())
 }
 
+func goals(s scenario, r row) string {
+	if !s.hasGoals() {
+		return "none"
+	}
+	return "calls " + verdict(r.Began, callsGoal) + "; watches " + verdict(r.Watches, watchesGoal)
+}
+
 // A missed goal does not fail the run, because times depend on the machine.
 func verdict(measured, goal time.Duration) string {
-	switch {
-	case goal == 0:
-		return "none"
-	case measured <= goal:
+	if measured <= goal {
 		return fmt.Sprint(goal, ", met")
-	default:
-		return fmt.Sprint(goal, ", MISSED")
 	}
+	return fmt.Sprint(goal, ", MISSED")
 }

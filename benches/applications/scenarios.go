@@ -85,7 +85,7 @@ func (s scenario) isLeftOut() bool {
 	hitsAllAlike := s.fault == allReplaced || s.fault == briefSplit && s.route != oneEndpoint
 	return hitsAllAlike && s.role == follower ||
 		s.fault.hasSpares() && s.suite == goOnEtcd ||
-		s.goal() == 0 && s.suite == othersOnQuorate
+		!s.hasGoals() && s.suite == othersOnQuorate
 }
 
 // No server can reach the clients of a silent machine.
@@ -98,14 +98,9 @@ func (s scenario) mustKeepSessions() bool {
 	return s.mustRecover() && !(s.route == keepAlive && s.fault == frozen)
 }
 
-// Returns the time in which clients should recover, or 0 if there is none.
-func (s scenario) goal() time.Duration {
-	switch {
-	case !s.mustRecover() || s.route == keepAlive || s.fault.isBrief():
-		return 0
-	case s.route == gateway:
-		return 1500 * time.Millisecond
-	default:
-		return 2 * time.Second
-	}
+// The times in which new calls should succeed again, and watches catch up.
+const callsGoal, watchesGoal = 2 * time.Second, 6 * time.Second
+
+func (s scenario) hasGoals() bool {
+	return s.mustRecover() && s.route != keepAlive && !s.fault.isBrief()
 }
