@@ -1,5 +1,5 @@
 <!-- Names the libraries of Application.java, which the script `build` fetches. -->
-<project xmlns="http://maven.apache.org/POM/4.0.0">
+<project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>quorate</groupId>
   <artifactId>applications</artifactId>
