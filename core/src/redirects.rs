@@ -186,7 +186,7 @@ impl Redirects {
 
     /// Decides on a new attempt. Equal requests have the same `fingerprint`.
     pub fn handle_attempt(&mut self, attempt: Attempt, fingerprint: u64) -> Verdict {
-        // That includes new renewals, whose token a member with a hung disk may not know.
+        // A member with a hung disk also refuses new renewals, because it may not know their token.
         if self.unfit.is_none() {
             return Verdict::Admit;
         }

@@ -78,7 +78,7 @@ impl Replica {
         if self.proposals.is_empty() {
             return;
         }
-        // Their calls time out by themselves.
+        // An expired proposal needs no report, because its call times out by itself.
         self.proposals.retain(|p| p.deadline.is_none_or(|deadline| self.now < deadline));
         let role = self.node.role();
         let withdrawn = core::mem::take(&mut self.withdrawn);

@@ -1,8 +1,9 @@
 //! A put whose call has failed at its member never takes effect after a put that began later.
 //!
-//! A call fails when its member answers with an error, or ends it at its deadline. As in
-//! `docs/guarantees.md`, this is not demanded beside etcd or an older release, nor of a cluster
-//! whose clocks differ by more than an eighth or have stood still.
+//! A call fails when its member answers with an error, or ends it at its deadline. The check ends
+//! for the rest of a run once etcd or an older release takes part, or a clock has stood still. That
+//! exempts more than `docs/guarantees.md` does. Runs whose clocks differ by more than an eighth are
+//! not checked.
 
 use std::collections::BTreeMap;
 

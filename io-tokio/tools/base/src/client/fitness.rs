@@ -17,8 +17,8 @@ const OVERDUE_TICKS: u32 = 3;
 pub(crate) const SILENCE_TICKS: u32 = 8;
 /// Ticks for which another must do better than a learner.
 const LEARNER_TICKS: u32 = 3;
-/// The same for a member that cannot serve. With the monitor's tick, it has ended its watches by
-/// then, after telling them their progress.
+/// Ticks for which another must do better than a member that cannot serve. These take 4 s in the
+/// monitor, so that member first has time to tell its watches their progress.
 const UNFIT_TICKS: u32 = 16;
 
 /// How an endpoint is doing, from worst to best.
