@@ -31,6 +31,7 @@ var (
 	nodePath  = flag.String("node", "target/accept-node", "folder where npm has installed etcd3")
 	javaPath  = flag.String("java", "target/applications/java", "folder that java/build has filled")
 	isSweep   = flag.Bool("sweep", false, "look for harm from short faults, and measure nothing")
+	isWhole   = flag.Bool("all", false, "with -sweep: select from all stories, not from the sample")
 	logsPath  = flag.String("logs", "target/applications/logs", "folder for logs and histories")
 	selection = flag.String("run", "", "regular expression that selects scenarios by name")
 	isListing = flag.Bool("list", false, "only name the scenarios")
@@ -58,6 +59,9 @@ func runSelected() error {
 	list, run, report := scenarios, startSandbox, printTable
 	if *isSweep {
 		list, run, report = sampleStories, runAndCompare, printFindings
+	}
+	if *isSweep && *isWhole {
+		list = func() []scenario { return allStories(goOnQuorate) }
 	}
 	selected := slices.DeleteFunc(list(), func(s scenario) bool {
 		return !pattern.MatchString(s.name())

@@ -11,13 +11,27 @@ import (
 	"strings"
 )
 
+// Clients choose their members at random, and a fault hits their calls at random moments. So a
+// story has rounds, and a reference counts as right only while it is right in each of them.
+const (
+	// One finding on Quorate is harm if a reference is right in so many rounds.
+	roundsMax = 12
+	// So many rounds suffice if Quorate has the finding in each.
+	roundsForSteadyHarm = 5
+)
+
+var references = []suite{goOnEtcd, keepingClients}
+
 // A finding is a check that has failed for a client library.
 type finding struct {
 	Library, Check, Problem string
 	// The library may have caused the problem, by repeating a write of its own accord.
 	IsOwnRepeat bool
-	// The references in which the same check has passed.
+	// The references in which the same check has passed in all rounds.
 	RightOn []suite
+	Rounds  int
+	// Whether the check has passed on Quorate in a later round.
+	IsOccasional bool
 }
 
 // The gateway cannot know what a silent machine has executed, and must move its clients anyway.
@@ -27,19 +41,37 @@ func (f finding) isAllowed(s scenario) bool {
 
 func (f finding) isHarm(s scenario) bool { return len(f.RightOn) > 0 && !f.isAllowed(s) }
 
+func (f finding) needsRound(s scenario) bool {
+	if f.IsOccasional {
+		return f.isHarm(s) && f.Rounds < roundsMax
+	}
+	return f.isHarm(s) && f.Rounds < roundsForSteadyHarm
+}
+
+func (o outcome) has(f finding) bool {
+	return slices.ContainsFunc(o.Findings, func(it finding) bool { return it.Check == f.Check })
+}
+
 func runAndCompare(ctx context.Context, s scenario) outcome {
 	return compare(s, func(s scenario) outcome { return startSandbox(ctx, s) })
 }
 
 func compare(s scenario, run func(scenario) outcome) outcome {
 	result := run(s)
-	if len(result.Findings) == 0 {
-		return result
+	for i := range result.Findings {
+		result.Findings[i].RightOn = slices.Clone(references)
 	}
-	for _, reference := range []suite{goOnEtcd, keepingClients} {
+	runOn := func(name suite) outcome {
 		variant := s
-		variant.suite = reference
-		result.addReference(reference, run(variant))
+		variant.suite = name
+		return run(variant)
+	}
+	for open := result.undecided(s); len(open) > 0; open = result.undecided(s) {
+		// A variant that could not run has no findings, but is not right.
+		if err := playRound(open, runOn); err != nil {
+			result.fail("%v", err)
+			return result
+		}
 	}
 	for _, f := range result.Findings {
 		if f.isHarm(s) {
@@ -49,35 +81,70 @@ func compare(s scenario, run func(scenario) outcome) outcome {
 	return result
 }
 
-func (o *outcome) addReference(name suite, reference outcome) {
-	// A reference that could not run has no findings, but is not right.
-	if len(reference.Failures) > 0 {
-		o.fail("%s: %s", name, strings.Join(reference.Failures, "; "))
-		return
-	}
+func (o outcome) undecided(s scenario) (open []*finding) {
 	for i, f := range o.Findings {
-		isSame := func(it finding) bool { return it.Library == f.Library && it.Check == f.Check }
-		if !slices.ContainsFunc(reference.Findings, isSame) {
-			o.Findings[i].RightOn = append(f.RightOn, name)
+		if f.needsRound(s) {
+			open = append(open, &o.Findings[i])
 		}
+	}
+	return open
+}
+
+// Runs the variants that can still change the verdict on one of these findings.
+func playRound(open []*finding, runOn func(suite) outcome) error {
+	for _, name := range append(slices.Clone(references), goOnQuorate) {
+		if !slices.ContainsFunc(open, func(f *finding) bool { return f.dependsOn(name) }) {
+			continue
+		}
+		variant := runOn(name)
+		if len(variant.Failures) > 0 {
+			return fmt.Errorf("%s: %s", name, strings.Join(variant.Failures, "; "))
+		}
+		for _, f := range open {
+			f.learn(name, variant)
+		}
+	}
+	for _, f := range open {
+		f.Rounds++
+	}
+	return nil
+}
+
+func (f finding) dependsOn(name suite) bool {
+	if name == goOnQuorate {
+		// The run that has made the finding is that of the first round.
+		return f.Rounds > 0 && !f.IsOccasional && len(f.RightOn) > 0
+	}
+	return slices.Contains(f.RightOn, name)
+}
+
+func (f *finding) learn(name suite, variant outcome) {
+	switch {
+	case name == goOnQuorate && !variant.has(*f):
+		f.IsOccasional = true
+	case variant.has(*f):
+		f.RightOn = slices.DeleteFunc(f.RightOn, func(it suite) bool { return it == name })
 	}
 }
 
 func printFindings(selected []scenario, outcomes []outcome) {
-	fmt.Println("| Story | Client | Finding | Right on | Verdict |")
+	fmt.Println("| Story | Client | Finding | Rounds | Verdict |")
 	fmt.Println(strings.Repeat("|---", 5) + "|")
 	for i, s := range selected {
 		o, harms := outcomes[i], 0
 		for _, f := range o.Findings {
-			verdict := "no reference is right"
-			if f.isHarm(s) {
-				verdict = "HARM"
+			verdict := "both references have it, too"
+			switch {
+			case f.needsRound(s):
+				verdict = "not decided"
+			case f.isHarm(s):
+				verdict = fmt.Sprint("HARM: right on ", f.RightOn)
 				harms++
-			} else if f.isAllowed(s) {
+			case f.isAllowed(s):
 				verdict = "allowed: the library repeats writes"
 			}
-			fmt.Printf("| %s | %s | %s | %s | %s |\n",
-				s.name(), f.Library, f.Problem, strings.Trim(fmt.Sprint(f.RightOn), "[]"), verdict)
+			fmt.Printf("| %s | %s | %s | %d | %s |\n",
+				s.name(), f.Library, f.Problem, f.Rounds, verdict)
 		}
 		switch {
 		case len(o.Failures) > harms:

@@ -76,6 +76,32 @@ func TestFindingIsHarmOnlyIfAReferenceIsRight(t *testing.T) {
 	}
 }
 
+// Each variant has a letter for each of its runs: x for the finding, and a dot if it is right.
+func TestChanceIsToldFromHarm(t *testing.T) {
+	for name, test := range map[string]struct{ quorate, etcd, keeping, expected string }{
+		"all have it at times":       {"x.", "......x", ".x", ""},
+		"only Quorate has it, once":  {"x.", "............", "x", "harm"},
+		"Quorate has it every time":  {"xxxxx", "x", ".....", "harm"},
+		"all have it nearly always":  {"x", ".x", "x", ""},
+		"it is not steady after all": {"xxxx.", "...........x", "x", ""},
+	} {
+		runs := map[suite]string{
+			goOnQuorate: test.quorate, goOnEtcd: test.etcd, keepingClients: test.keeping,
+		}
+		result := compare(scenario{suite: goOnQuorate}, func(s scenario) (o outcome) {
+			if runs[s.suite][0] == 'x' {
+				o.Findings = []finding{{Check: "watch"}}
+			}
+			runs[s.suite] = runs[s.suite][1:]
+			return o
+		})
+		expectProblem(t, name, strings.Join(result.Failures, "; "), test.expected)
+		if left := runs[goOnQuorate] + runs[goOnEtcd] + runs[keepingClients]; left != "" {
+			t.Errorf("%s: the runs %q are left out", name, left)
+		}
+	}
+}
+
 // The second number was put twice, and the last one is not acknowledged.
 func TestSequenceCheckFindsEachViolation(t *testing.T) {
 	s := sequence{attempts: []int{1, 2, 1, 1}, acknowledged: 3}
