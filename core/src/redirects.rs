@@ -5,9 +5,10 @@
 //!   one endpoint      call -> refused -> refused -> told to reconnect -> ... -> admitted
 //! ```
 //!
-//! A shell asks only about clients that repeat a refused call. Those do not say whether they have
-//! other endpoints, or whether these work. But a call that keeps coming back has nowhere else to
-//! go. It is then admitted, and waits as it would in etcd.
+//! Clients that repeat a refused call do not say whether they have other endpoints, or whether
+//! these work. But a call that keeps coming back has nowhere else to go. It is then admitted, and
+//! waits as it would in etcd. Other clients stay as in etcd, unless a gateway on their host has
+//! seen a member that serves, or the disk is nearly full.
 //!
 //! A refusal costs a client nothing, so it comes at once. The end of a stream has a price, so it
 //! comes only when the trouble has lasted.
@@ -17,7 +18,15 @@
 //! - A write under way never ends early, because it could still take effect.
 //! - etcd's client does not use up its 100 attempts before a call would have timed out in etcd.
 
+mod gateway_report;
+mod libraries;
+
 use alloc::collections::BTreeMap;
+use core::net::IpAddr;
+
+pub use gateway_report::GatewayReport;
+use libraries::SHORT_TROUBLE_MAX;
+pub use libraries::{Library, Price};
 
 use crate::ids::LogIndex;
 use crate::member::Unfit;
@@ -31,9 +40,6 @@ const RECONNECT_ROUNDS: u32 = 2;
 const WATCH_STAY: Duration = Duration::from_millis(2_500);
 /// Watches end one after another within this time, because each may cost a login.
 const WATCH_SPREAD_MS: u64 = 701;
-/// The time for which a nearly full disk may silence the watches that might not resume. A job that
-/// fills the disk for a moment must not end them.
-const FULL_DISK_STAY: Duration = Duration::from_secs(18);
 /// The time for which a renewal waits. A lease of 5 s outlasts this and three rounds of refusals.
 const RENEWAL_WAIT: Duration = Duration::from_millis(700);
 /// The time for which an admitted stream of renewals stays. A lease of 10 s outlasts it.
@@ -51,6 +57,9 @@ const HEALTH_WAIT_MAX: Duration = Duration::from_secs(10);
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 /// The most calls that are remembered. Other calls are refused.
 const REMEMBERED_MAX: usize = 65_536;
+/// The time for which a gateway's word holds, and the most gateways that are remembered.
+const GATEWAY_WORD: Duration = Duration::from_secs(1);
+const GATEWAYS_MAX: usize = 16_384;
 
 /// The kinds of calls that need the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +112,13 @@ impl Kind {
 pub struct Attempt {
     /// The number of its connection.
     pub connection: u64,
+    /// The address from which that connection comes.
+    pub host: Option<IpAddr>,
+    /// Its client's library.
+    pub library: Library,
+    /// Whether it is a stream whose client follows gRPC's health service, and so avoids this
+    /// member.
+    pub checks_health: bool,
     /// Its kind.
     pub kind: Kind,
     /// When it arrived.
@@ -116,6 +132,8 @@ pub struct Attempt {
 pub enum Verdict {
     /// It is treated as at any other time.
     Admit,
+    /// It is admitted, and its client is told to open another connection for further calls.
+    AdmitAsLast,
     /// It is refused in a form that its client repeats.
     Refuse,
     /// It is refused, and its client is told to open another connection.
@@ -138,6 +156,8 @@ pub struct Redirects {
     unfit_since: Time,
     /// By connection and fingerprint.
     calls: BTreeMap<(u64, u64), Returns>,
+    /// Until when the gateway on each host is known to have a member that serves.
+    gateways: BTreeMap<IpAddr, Time>,
     next_sweep: Time,
     /// Since when calls have been sent away, and none has kept coming back.
     absent_since: Option<Time>,
@@ -148,6 +168,15 @@ pub struct Redirects {
 impl Redirects {
     /// How often a shell asks [`ends`](Self::ends) about each open call of an unfit member.
     pub const INTERVAL: Duration = Duration::from_millis(100);
+    /// A younger connection is told to reconnect only at this age. Rounds are counted by
+    /// connection, so the calls of a client with one endpoint would otherwise never be admitted.
+    pub const CONNECTION_AGE_MIN: Duration = Duration::from_secs(2);
+
+    /// Like [`INTERVAL`](Self::INTERVAL), but longer for the many watches that stay for long.
+    pub fn interval_for(attempt: Attempt) -> Duration {
+        let may_end_soon = attempt.library.repeats() || attempt.checks_health;
+        if may_end_soon || !attempt.kind.is_watch() { Self::INTERVAL } else { 10 * Self::INTERVAL }
+    }
 
     /// Takes the replica's [`Fitness`](crate::member::Note::Fitness).
     pub fn handle_fitness(&mut self, now: Time, unfit: Option<Unfit>) {
@@ -167,6 +196,19 @@ impl Redirects {
         }
     }
 
+    /// Takes the word of the gateway on this host that another member serves.
+    pub fn handle_better_member(&mut self, now: Time, host: IpAddr) {
+        self.sweep(now);
+        let has_room = self.gateways.len() < GATEWAYS_MAX || self.gateways.contains_key(&host);
+        if self.unfit.is_some() && has_room {
+            self.gateways.insert(host, now + GATEWAY_WORD);
+        }
+    }
+
+    fn has_better_member(&self, now: Time, attempt: Attempt) -> bool {
+        attempt.host.and_then(|host| self.gateways.get(&host)).is_some_and(|until| now < *until)
+    }
+
     /// Since when this member cannot serve that kind of call.
     pub fn unfit_since(&self, kind: Kind) -> Option<Time> {
         // The leader answers renewals, without this member's disk.
@@ -174,21 +216,36 @@ impl Redirects {
         (!is_served).then_some(self.unfit_since)
     }
 
+    /// Whether this call is sent away. If not, it waits as in etcd.
+    pub fn sends_away(&self, now: Time, attempt: Attempt) -> bool {
+        match attempt.library {
+            // A member with a hung disk also refuses new renewals: it may not know their token.
+            Library::Go | Library::Repeating => self.unfit.is_some(),
+            // A second refusal fails its call, so it is refused only where waiting would not help.
+            Library::Java => self.is_disk_full() && attempt.kind != Kind::Renewals,
+            Library::Node | Library::Other => self.is_gone_for(now, attempt.kind),
+        }
+    }
+
     /// Whether even clients that may not resume a stream are sent away with it. A watch would
     /// otherwise be silent until an operator makes room, while etcd stops on a full disk.
-    pub fn is_gone_for(&self, now: Time, kind: Kind) -> bool {
-        self.has_no_events_for(kind) && now >= self.unfit_since + FULL_DISK_STAY
+    fn is_gone_for(&self, now: Time, kind: Kind) -> bool {
+        self.has_no_events_for(kind) && now >= self.unfit_since + SHORT_TROUBLE_MAX
     }
 
     fn has_no_events_for(&self, kind: Kind) -> bool {
-        kind.is_watch() && self.unfit == Some(Unfit::DiskFull)
+        kind.is_watch() && self.is_disk_full()
     }
 
-    /// Decides on a new attempt. Equal requests have the same `fingerprint`.
+    fn is_disk_full(&self) -> bool {
+        self.unfit == Some(Unfit::DiskFull)
+    }
+
+    /// Decides on a new attempt. Equal requests have the same `fingerprint`, which matters only if
+    /// this member [sends the call away](Self::sends_away).
     pub fn handle_attempt(&mut self, attempt: Attempt, fingerprint: u64) -> Verdict {
-        // A member with a hung disk also refuses new renewals, because it may not know their token.
-        if self.unfit.is_none() {
-            return Verdict::Admit;
+        if !self.sends_away(attempt.at, attempt) {
+            return self.admit_without_repeat(attempt);
         }
         let round = self.count_round(attempt, fingerprint);
         let admitted_round = attempt.kind.admitted_round();
@@ -207,6 +264,16 @@ impl Redirects {
         Verdict::Refuse
     }
 
+    /// A load balancer that has no member left takes no new connection, and notices a recovery only
+    /// seconds later. So a connection is given up only if it is useless, or a better one is sure.
+    fn admit_without_repeat(&self, attempt: Attempt) -> Verdict {
+        let fails = self.is_disk_full() && !attempt.kind.is_stream();
+        if fails || self.has_better_member(attempt.at, attempt) {
+            return Verdict::AdmitAsLast;
+        }
+        Verdict::Admit
+    }
+
     /// The time for which an admitted attempt first waits for this member to be fit. If the member
     /// is not, the attempt is refused after all.
     ///
@@ -217,15 +284,18 @@ impl Redirects {
         if attempt.timeout.is_some() || attempt.kind.is_stream() || attempt.at < stalled_from {
             return None;
         }
+        if !self.sends_away(attempt.at, attempt) {
+            return None;
+        }
         Some(if attempt.kind == Kind::Login { LOGIN_HOLD } else { CALL_HOLD })
     }
 
     /// Whether an admitted call ends now, so that its client repeats it. A watch first needs
     /// [`StreamSentAway`](crate::member::StateInput::StreamSentAway). For a stream of renewals, ask
     /// [`ends_renewals`](Self::ends_renewals).
-    pub fn ends(&mut self, now: Time, attempt: Attempt) -> bool {
-        if self.unfit.is_none() {
-            return false;
+    pub fn ends(&self, now: Time, attempt: Attempt) -> bool {
+        if !self.sends_away(now, attempt) && !self.may_end_once(attempt) {
+            return self.ends_for_gateway(now, attempt);
         }
         let is_older = attempt.at < self.unfit_since;
         match attempt.kind {
@@ -238,7 +308,7 @@ impl Redirects {
 
     /// Whether a stream ends now, in which a renewal has waited since `sent_at`. A stream without
     /// such a renewal stays.
-    pub fn ends_renewals(&mut self, now: Time, stream: Attempt, sent_at: Time) -> bool {
+    pub fn ends_renewals(&self, now: Time, stream: Attempt, sent_at: Time) -> bool {
         now >= sent_at + RENEWAL_WAIT && self.ends(now, stream)
     }
 
@@ -250,21 +320,32 @@ impl Redirects {
         if attempt.kind == Kind::Watch || self.is_gone_for(now, attempt.kind) {
             return true;
         }
-        // Only other calls show that a member exists which can answer the login.
-        self.absent_since.is_some_and(|since| now >= since + ABSENCE)
+        // Only a gateway or other calls show that a member exists which can answer the login.
+        self.has_better_member(now, attempt)
+            || self.absent_since.is_some_and(|since| now >= since + ABSENCE)
+    }
+
+    /// Whether a stream that may not resume has waited for as long as a gateway would let it.
+    fn ends_for_gateway(&self, now: Time, attempt: Attempt) -> bool {
+        let Attempt { library, kind, .. } = attempt;
+        let Some(since) = self.unfit_since(kind).filter(|_| kind.is_stream()) else { return false };
+        let price = Price::of(library, kind, false).max(Price::Streams);
+        let is_waiting_for_answer = kind == Kind::Renewals;
+        self.has_better_member(now, attempt) && now >= since + price.patience(is_waiting_for_answer)
     }
 
     /// Whether a stream may end whose client only resumes it. Such a client waits ever longer
     /// between attempts, so it is sent away only once.
-    pub fn may_end_once(&self, attempt: Attempt) -> bool {
-        attempt.kind.is_stream() && self.unfit_since(attempt.kind) > Some(attempt.at)
+    fn may_end_once(&self, attempt: Attempt) -> bool {
+        attempt.checks_health && self.unfit_since(attempt.kind) > Some(attempt.at)
     }
 
     /// Whether an admitted stream begins although it requires a leader. It may resume one that
     /// etcd would have kept for the time `leaderless_max`.
     pub fn waives_leader(&self, attempt: Attempt, leaderless_max: Duration) -> bool {
         let since = self.unfit_since(attempt.kind);
-        attempt.kind.is_stream() && since.is_some_and(|since| attempt.at < since + leaderless_max)
+        let may_resume = attempt.kind.is_stream() && self.sends_away(attempt.at, attempt);
+        may_resume && since.is_some_and(|since| attempt.at < since + leaderless_max)
     }
 
     /// The time for which a health check with this timeout waits for an unfit member to recover.
@@ -293,13 +374,18 @@ impl Redirects {
         }
     }
 
-    /// Returns the round that this attempt is in, from 1.
-    fn count_round(&mut self, attempt: Attempt, fingerprint: u64) -> u32 {
-        let Attempt { connection, kind, at: now, timeout } = attempt;
+    fn sweep(&mut self, now: Time) {
         if now >= self.next_sweep {
             self.calls.retain(|_, it| now < it.forgotten_at);
+            self.gateways.retain(|_, until| now < *until);
             self.next_sweep = now + SWEEP_INTERVAL;
         }
+    }
+
+    /// Returns the round that this attempt is in, from 1.
+    fn count_round(&mut self, attempt: Attempt, fingerprint: u64) -> u32 {
+        let Attempt { connection, kind, at: now, timeout, .. } = attempt;
+        self.sweep(now);
         let key = (connection, fingerprint);
         let known = self.calls.remove(&key).filter(|it| now < it.forgotten_at);
         let new = Returns { round: 0, round_ends: now, forgotten_at: now, timeout_max: None };

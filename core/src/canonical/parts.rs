@@ -305,6 +305,7 @@ impl Canonical for Note {
             Self::OtherHistory { leader, is_outvoted } => tag(28, out).put(leader).put(is_outvoted),
             Self::Fitness { unfit } => tag(29, out).put(unfit.map_or("", |it| it.why())),
             Self::ProposalsExpired { from } => tag(30, out).put(from),
+            Self::HandsOver { to, is_chosen } => tag(31, out).put(to).put(is_chosen),
         };
     }
 }

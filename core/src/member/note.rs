@@ -192,4 +192,12 @@ pub enum Note {
         /// The member that has forwarded them.
         from: MemberId,
     },
+    /// This leader has begun a handover.
+    #[non_exhaustive]
+    HandsOver {
+        /// Its successor.
+        to: MemberId,
+        /// Whether it has chosen that member itself.
+        is_chosen: bool,
+    },
 }

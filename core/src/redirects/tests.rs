@@ -4,6 +4,7 @@ use super::*;
 
 const KINDS: [Kind; 4] = [Kind::Read, Kind::Write, Kind::Watch, Kind::Renewals];
 const FAULT: u64 = 1_000;
+const HOST: IpAddr = IpAddr::V4(core::net::Ipv4Addr::new(10, 0, 0, 1));
 
 fn at(ms: u64) -> Time {
     Time::ZERO + Duration::from_millis(ms)
@@ -16,7 +17,9 @@ fn unfit(why: Unfit) -> Redirects {
 }
 
 fn attempt(kind: Kind, ms: u64, timeout: Option<u64>) -> Attempt {
-    Attempt { connection: 1, kind, at: at(ms), timeout: timeout.map(Duration::from_millis) }
+    let (host, timeout) = (Some(HOST), timeout.map(Duration::from_millis));
+    let library = Library::Go;
+    Attempt { connection: 1, host, library, checks_health: false, kind, at: at(ms), timeout }
 }
 
 /// Repeats one call, and returns the milliseconds until it is admitted.
@@ -48,7 +51,7 @@ fn new_calls_are_refused_however_many_there_are() {
 }
 
 /// The milliseconds after the fault at which a call ends that was admitted at that time.
-fn end_of(redirects: &mut Redirects, kind: Kind, admitted_at: u64) -> Option<u64> {
+fn end_of(redirects: &Redirects, kind: Kind, admitted_at: u64) -> Option<u64> {
     (0..60_000).find(|ms| redirects.ends(at(FAULT + ms), attempt(kind, admitted_at, None)))
 }
 
@@ -57,14 +60,14 @@ fn write_under_way_never_ends_and_a_read_at_once() {
     let mut redirects = unfit(Unfit::CutOff);
     redirects.handle_attempt(attempt(Kind::Read, 2 * FAULT, None), 7);
     let kinds = [Kind::Write, Kind::Read, Kind::Login];
-    assert_eq!(kinds.map(|kind| end_of(&mut redirects, kind, 0)), [None, Some(0), Some(0)]);
-    assert_eq!(kinds.map(|kind| end_of(&mut redirects, kind, FAULT)), [None; 3]);
+    assert_eq!(kinds.map(|kind| end_of(&redirects, kind, 0)), [None, Some(0), Some(0)]);
+    assert_eq!(kinds.map(|kind| end_of(&redirects, kind, FAULT)), [None; 3]);
 }
 
 #[test]
 fn watches_outlast_short_trouble_and_end_one_after_another() {
-    let mut redirects = unfit(Unfit::CutOff);
-    let ends: BTreeSet<_> = (0..50).map(|ms| end_of(&mut redirects, Kind::Watch, ms)).collect();
+    let redirects = unfit(Unfit::CutOff);
+    let ends: BTreeSet<_> = (0..50).map(|ms| end_of(&redirects, Kind::Watch, ms)).collect();
     assert_eq!(ends.len(), 50);
     assert!(ends.iter().all(|end| (2_500..=3_200).contains(&end.unwrap())), "{ends:?}");
 }
@@ -74,19 +77,20 @@ fn watch_with_a_login_ends_only_if_other_calls_have_found_a_member() {
     let mut redirects = unfit(Unfit::CutOff);
     redirects.handle_attempt(attempt(Kind::Read, FAULT, None), 1);
     redirects.handle_attempt(attempt(Kind::Read, 2 * FAULT, Some(100)), 2);
-    assert_eq!(end_of(&mut redirects, Kind::WatchWithLogin, 0), None, "too early, or too hasty");
+    assert_eq!(end_of(&redirects, Kind::WatchWithLogin, 0), None, "too early, or too hasty");
     redirects.handle_attempt(attempt(Kind::Read, 2 * FAULT, None), 3);
-    assert_eq!(end_of(&mut redirects, Kind::WatchWithLogin, 0), Some(2_500));
+    assert_eq!(end_of(&redirects, Kind::WatchWithLogin, 0), Some(2_500));
     insist(&mut redirects, Kind::Read, 25, None);
-    assert_eq!(end_of(&mut redirects, Kind::WatchWithLogin, 0), None);
+    assert_eq!(end_of(&redirects, Kind::WatchWithLogin, 0), None);
 }
 
 #[test]
 fn member_with_a_low_disk_keeps_no_watch_for_long() {
-    for (kind, end) in [(Kind::Watch, 2_500), (Kind::WatchWithLogin, 18_000)] {
+    for (kind, end) in [(Kind::Watch, 2_500), (Kind::WatchWithLogin, 16_000)] {
         let mut redirects = unfit(Unfit::DiskFull);
-        assert_eq!(end_of(&mut redirects, kind, 0), Some(end));
-        let is_gone = [17_999, 18_000].map(|ms| redirects.is_gone_for(at(FAULT + ms), kind));
+        assert_eq!(end_of(&redirects, kind, 0), Some(end));
+        let other = Attempt { library: Library::Other, ..attempt(kind, 0, None) };
+        let is_gone = [15_999, 16_000].map(|ms| redirects.sends_away(at(FAULT + ms), other));
         assert_eq!(is_gone, [false, true]);
         assert_eq!(insist(&mut redirects, kind, 25, None), None);
     }
@@ -94,8 +98,8 @@ fn member_with_a_low_disk_keeps_no_watch_for_long() {
 
 #[test]
 fn stream_of_renewals_ends_only_when_a_renewal_has_waited() {
-    let mut redirects = unfit(Unfit::LogBehind);
-    let mut end = |opened_at, sent_at| {
+    let redirects = unfit(Unfit::LogBehind);
+    let end = |opened_at, sent_at| {
         let stream = attempt(Kind::Renewals, opened_at, None);
         (0..60_000).find(|ms| redirects.ends_renewals(at(*ms), stream, at(sent_at)))
     };
@@ -123,7 +127,7 @@ fn all_calls_stay_with_a_fit_member() {
     redirects.handle_fitness(at(FAULT), None);
     for kind in KINDS {
         assert_eq!(insist(&mut redirects, kind, 25, None), Some(0));
-        assert_eq!(end_of(&mut redirects, kind, 0), None);
+        assert_eq!(end_of(&redirects, kind, 0), None);
     }
 }
 
@@ -135,13 +139,68 @@ fn memory_is_bounded() {
         assert_eq!(redirects.handle_attempt(attempt, 7), Verdict::Refuse);
     }
     assert_eq!(redirects.calls.len(), REMEMBERED_MAX);
+    for host in 0..=GATEWAYS_MAX as u32 {
+        redirects.handle_better_member(at(FAULT), IpAddr::from(host.to_be_bytes()));
+    }
+    assert_eq!(redirects.gateways.len(), GATEWAYS_MAX);
 }
 
 #[test]
 fn client_that_only_resumes_loses_only_its_older_streams() {
     let redirects = unfit(Unfit::CutOff);
-    let may_end = |ms| KINDS.map(|kind| redirects.may_end_once(attempt(kind, ms, None)));
-    assert_eq!((may_end(FAULT - 1), may_end(FAULT)), ([false, false, true, true], [false; 4]));
+    let ends = |kind, ms| {
+        let (library, checks_health) = (Library::Other, true);
+        redirects.ends(at(60_000), Attempt { library, checks_health, ..attempt(kind, ms, None) })
+    };
+    for kind in [Kind::Watch, Kind::Renewals] {
+        assert_eq!([FAULT - 1, FAULT].map(|ms| ends(kind, ms)), [true, false]);
+    }
+}
+
+#[test]
+fn call_that_may_not_be_repeated_is_the_last_only_if_staying_is_worse() {
+    let verdicts = |redirects: &mut Redirects, ms| {
+        let call = |kind| Attempt { library: Library::Other, ..attempt(kind, ms, None) };
+        KINDS.map(|kind| redirects.handle_attempt(call(kind), 7) == Verdict::AdmitAsLast)
+    };
+    assert_eq!(verdicts(&mut unfit(Unfit::DiskFull), FAULT), [true, true, false, false]);
+    let mut redirects = unfit(Unfit::CutOff);
+    redirects.handle_better_member(at(FAULT), IpAddr::from([10, 0, 0, 2]));
+    assert_eq!(verdicts(&mut redirects, FAULT), [false; 4]);
+    redirects.handle_better_member(at(FAULT), HOST);
+    assert_eq!(verdicts(&mut redirects, FAULT + 999), [true; 4]);
+    assert_eq!(verdicts(&mut redirects, FAULT + 1_000), [false; 4]);
+}
+
+#[test]
+fn stream_that_may_not_resume_ends_late_and_only_behind_a_gateway() {
+    let end = |library, kind, has_gateway| {
+        let mut redirects = unfit(Unfit::CutOff);
+        (0..60_000).step_by(100).find(|ms| {
+            if has_gateway {
+                redirects.handle_better_member(at(FAULT + ms), HOST);
+            }
+            redirects.ends(at(FAULT + ms), Attempt { library, ..attempt(kind, 0, None) })
+        })
+    };
+    for (library, renewals) in [(Library::Java, 4_500), (Library::Node, 16_000)] {
+        let with_gateway = KINDS.map(|kind| end(library, kind, true));
+        assert_eq!(with_gateway, [None, None, Some(16_000), Some(renewals)]);
+        assert_eq!(KINDS.map(|kind| end(library, kind, false)), [None; 4]);
+    }
+}
+
+#[test]
+fn gateway_waits_longer_for_a_silent_member_the_more_a_reset_costs() {
+    let patience = |library, kind, is_older_than_compaction| {
+        let price = Price::of(library, kind, is_older_than_compaction);
+        [true, false].map(|is_waiting| price.patience(is_waiting).as_millis())
+    };
+    assert_eq!(patience(Library::Go, Kind::Watch, false), [1_700, 1_700]);
+    assert_eq!(patience(Library::Go, Kind::Renewals, true), [1_700, 1_700]);
+    assert_eq!(patience(Library::Java, Kind::WatchWithLogin, true), [1_700, 16_000]);
+    assert_eq!(patience(Library::Other, Kind::Watch, false), [4_500, 16_000]);
+    assert_eq!(patience(Library::Node, Kind::Renewals, false), [16_000, 16_000]);
 }
 
 #[test]

@@ -41,6 +41,7 @@ impl Leadership {
 impl Replica {
     /// Hands leadership to `to`, or to the best active voter. Returns whether it began.
     pub(super) fn hand_over(&mut self, to: Option<MemberId>, why: &'static str) -> bool {
+        let is_chosen = to.is_none();
         let to = to.or_else(|| self.priorities.as_ref()?.successor(self.now));
         let to = to.or_else(|| self.node.successor(|member| self.has_heard(member)));
         self.end_batches();
@@ -49,6 +50,8 @@ impl Replica {
         let transferee = self.node.transferee();
         if transferee != before {
             self.leadership.handover = transferee.map(|to| (to, why));
+            let note = transferee.map(|to| Note::HandsOver { to, is_chosen });
+            self.outputs.extend(note.map(ReplicaOutput::Note));
         }
         has_begun
     }

@@ -76,4 +76,6 @@ mod throttle;
 mod watcher;
 
 pub use hub::{Counts, Hub, HubConfig};
+#[cfg(feature = "internal")]
+pub use progress::is_sent_away;
 pub use responses::frame_bytes;

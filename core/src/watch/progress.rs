@@ -12,6 +12,12 @@ use crate::time::{Duration, Time, Wake};
 /// The reason in the last frame of a stream that is sent away.
 const SENT_AWAY: &str = "this member cannot serve";
 
+/// Whether this frame ends a stream that is [sent away](Hub::send_away). A shell sends an error in
+/// its place: clients resume their watches after an error, and not after a cancellation.
+pub fn is_sent_away(frame: &quorate_proto::etcdserverpb::WatchResponse) -> bool {
+    frame.canceled && frame.cancel_reason == SENT_AWAY
+}
+
 impl Watcher {
     /// Whether it has begun, and has got all events up to the hub's revision.
     fn is_current(&self, revision: Revision) -> bool {

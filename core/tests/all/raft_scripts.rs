@@ -110,6 +110,7 @@ fn note(note: &Note) -> String {
             let why = if *refuses_connections { "refuses connections" } else { "is silent" };
             format!("a majority suspects {leader}, which {why}")
         }
+        Note::HandsOver { to, .. } => format!("hands over to {to}"),
         Note::LogStalled { number } => format!("log stalled at #{number}"),
         Note::LogLags { by } => format!("log lags by {} ms", by.as_millis()),
         other => format!("{other:?}"),

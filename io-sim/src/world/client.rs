@@ -15,6 +15,7 @@ mod admission;
 mod calls;
 mod compose;
 mod extreme;
+mod habits;
 mod locker;
 mod redirects;
 pub(crate) mod request;
@@ -28,7 +29,7 @@ use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
 use quorate_core::ids::{MemberId, StreamId, Token};
 use quorate_core::member::{Call, StateInput};
-use quorate_core::redirects::{Attempt, Redirects};
+use quorate_core::redirects::Attempt;
 use quorate_core::txn::check_encoded_txn;
 use quorate_core::{Request, View};
 use quorate_proto::etcdserverpb as pb;
@@ -145,8 +146,6 @@ pub(super) struct Stream {
     is_broken: bool,
     /// As for a call.
     admitted: Option<Attempt>,
-    /// Whether its member's state was told to end it.
-    is_sent_away: bool,
 }
 
 /// All clients, numbered: workers, watchers, lease clients, the operator, and the auth admin if
@@ -173,7 +172,7 @@ pub(super) struct Clients {
     /// Members for which a client has asked to raise the alarm CORRUPT.
     pub(super) alarmed: BTreeSet<u64>,
     /// The calls that the process on each machine has sent away.
-    redirects: BTreeMap<usize, Redirects>,
+    screens: BTreeMap<usize, redirects::Screen>,
     /// The limiter of the process on each machine that has one.
     admissions: BTreeMap<usize, admission::Admissions>,
 }
@@ -216,7 +215,7 @@ impl Clients {
             final_writes: BTreeMap::new(),
             long_leases: BTreeSet::new(),
             alarmed: BTreeSet::new(),
-            redirects: BTreeMap::new(),
+            screens: BTreeMap::new(),
             admissions: BTreeMap::new(),
         }
     }
@@ -337,7 +336,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         if !self.nodes[node].serves_clients() || self.nodes[node].id() != member {
             return self.turn_down(node, client, &message, Outcome::Unknown);
         }
-        let Some(message) = self.screen(client, node, message) else { return };
+        if let Some(message) = self.screen(client, node, message) {
+            self.let_in(client, node, message);
+        }
+    }
+
+    fn let_in(&mut self, client: usize, node: usize, message: ToMember) {
         if let (Some(view), Some(kind)) = (&self.nodes[node].view, message.kind())
             && let Err(refusal) = view.facts().check_call(kind)
         {
@@ -504,7 +508,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// A member stopped: its clients' connections break.
     pub(super) fn break_clients(&mut self, node: usize) {
-        self.clients.redirects.remove(&node);
+        self.clients.screens.remove(&node);
         self.clients.admissions.remove(&node);
         self.break_streams(node);
         let on_it = |open: &(&CallId, &OpenCall)| open.1.node == node;

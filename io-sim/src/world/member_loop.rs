@@ -108,7 +108,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         self.trace.end();
         self.end_turn(node, part);
-        self.end_admitted(node);
+        self.review_clients(node);
     }
 
     /// Gives a machine the inputs and the timer of one turn.

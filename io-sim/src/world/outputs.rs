@@ -95,7 +95,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                     Err(refusal) => self.answer(node, call, Outcome::Refused(refusal)),
                 }
             }
-            StateOutput::Stream { stream, frame } if self.is_end_of_stay(stream, &frame) => {
+            StateOutput::Stream { stream, frame } if quorate_core::watch::is_sent_away(&frame) => {
                 self.end_stream(node, stream);
             }
             StateOutput::Stream { stream, mut frame } => {

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use bytes::Bytes;
 use quorate_core::View;
-use quorate_core::ids::{LogIndex, MemberId, Term};
+use quorate_core::ids::{LogIndex, MemberId, StreamId, Term};
 use quorate_core::input::Followers;
 use quorate_core::member::{ApplyRules, Config, Facts, Note, StateInput, StateOutput};
 use quorate_core::time::{Duration, Time};
@@ -217,13 +217,43 @@ pub enum ShellObservation<'a> {
         /// Its end, as far as that is known.
         until: Time,
     },
-    /// A member has admitted a call that its client would have repeated at another endpoint.
+    /// A member has decided on one attempt of a call that it may send away.
     #[non_exhaustive]
-    FirstAttemptAdmitted {
+    Screened {
         /// The member.
         member: MemberId,
-        /// The call.
+        /// The attempt.
         call: CallId,
+        /// The first attempt.
+        first: CallId,
+        /// Whether the client repeats each refused call.
+        repeats: bool,
+        /// Whether the client can then reach another member.
+        has_choice: bool,
+        /// Whether the member knows when the client gives up.
+        has_deadline: bool,
+        /// The decision.
+        is_admitted: bool,
+    },
+    /// A member has admitted a stream of watches that it may send away.
+    #[non_exhaustive]
+    WatchesAdmitted {
+        /// The member.
+        member: MemberId,
+        /// The stream.
+        stream: StreamId,
+        /// Whether the client resumes the stream, and needs no login for that.
+        resumes: bool,
+    },
+    /// A member has decided to end such a stream.
+    #[non_exhaustive]
+    WatchesSentAway {
+        /// The member.
+        member: MemberId,
+        /// The stream.
+        stream: StreamId,
+        /// Whether the client repeats each refused call.
+        repeats: bool,
     },
     /// Time has passed.
     #[non_exhaustive]

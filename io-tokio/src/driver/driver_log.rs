@@ -445,6 +445,7 @@ impl Observer for DriverLog {
             Note::ProposalsExpired { from, .. } => {
                 debug!("remote-peer-id" = %from, "dropped writes that arrived too late");
             }
+            Note::HandsOver { to, .. } => debug!(%to, "handing leadership over"),
             Note::LogStalled { number } => log_stall(*number),
             Note::LogLags { by } => log_lag(*by),
             Note::DataLost { leader } => {

@@ -162,6 +162,11 @@ impl CoreHandle {
         self.0.published.view().await
     }
 
+    /// Returns the newest view, unless it is withdrawn.
+    pub(crate) fn newest_view(&self) -> Option<View> {
+        self.0.published.try_view()
+    }
+
     /// Returns the facts of the newest view, without the keys.
     pub fn newest_facts(&self) -> Arc<Facts> {
         self.0.published.facts()

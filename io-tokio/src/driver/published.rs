@@ -90,7 +90,7 @@ impl Published {
         }
     }
 
-    fn try_view(&self) -> Option<View> {
+    pub(super) fn try_view(&self) -> Option<View> {
         // Checked first, since a store by each reader would bounce the cache line between CPUs.
         if !self.is_read.load(Ordering::Relaxed) {
             self.is_read.store(true, Ordering::Relaxed);

@@ -1,14 +1,6 @@
 //! Sends clients to other members while this one cannot serve, and ends calls at their deadline.
 //! [`quorate_core::redirects`] decides; this file knows the forms that clients understand.
 //!
-//! | Client | New call | Open stream |
-//! |---|---|---|
-//! | etcd's for Go, and Quorate's tools | refused, so that they repeat it | ended |
-//! | with gRPC's health checks | waits as in etcd | ended once |
-//! | for Java, if the disk is nearly full | refused, except renewals | a watch is ended |
-//! | any other, if the disk stays nearly full | a watch is refused | a watch is ended |
-//! | any other | waits as in etcd | stays as in etcd |
-//!
 //! See etcd v3.7.4 `client/v3/retry.go`
 
 use std::future::pending;
@@ -19,7 +11,7 @@ use bytes::Bytes;
 use http::header::USER_AGENT;
 use http::{HeaderMap, HeaderName, Request, Response};
 use prost::Message as _;
-use quorate_core::redirects::{Attempt, Kind, Redirects, Verdict};
+use quorate_core::redirects::{Attempt, Kind, Library, Redirects, Verdict};
 use quorate_core::time::Time;
 use quorate_core::txn;
 use quorate_proto::etcdserverpb as pb;
@@ -32,44 +24,33 @@ use super::reply_memory::PREFIX_BYTES;
 use super::{ServiceContext, unary};
 use crate::driver::CoreHandle;
 use crate::status::{REPEATS, SENT_AWAY};
-use crate::transport::{ConnectionNumber, Dismissal};
+use crate::transport::{ConnectionNumber, RefusedStream};
 
 static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// The most bytes of a request that are looked at before it is admitted.
 const LOOKED_AT_BYTES_MAX: usize = 16 << 10;
 
-/// A client's reaction to being sent away.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Habit {
-    /// etcd's client for Go repeats all calls.
-    Go,
-    /// The client has said that it does the same.
-    Repeats,
-    /// gRPC for Java repeats a refused call once, and jetcd opens its watches again.
-    Java,
-    Unknown,
-}
-
-impl Habit {
-    fn of(headers: &HeaderMap) -> Self {
-        let agent = headers.get(USER_AGENT).and_then(|it| it.to_str().ok()).unwrap_or_default();
-        if agent.contains("grpc-go/") && headers.contains_key(&CLIENT_API_VERSION) {
-            return Self::Go;
-        }
-        if headers.contains_key(REPEATS) {
-            return Self::Repeats;
-        }
-        if agent.contains("grpc-java") {
-            return Self::Java;
-        }
-        Self::Unknown
+fn library_of(headers: &HeaderMap) -> Library {
+    let agent = headers.get(USER_AGENT).and_then(|it| it.to_str().ok()).unwrap_or_default();
+    if agent.contains("grpc-go/") && headers.contains_key(&CLIENT_API_VERSION) {
+        return Library::Go;
     }
+    if headers.contains_key(REPEATS) {
+        return Library::Repeating;
+    }
+    if agent.contains("grpc-java") {
+        return Library::Java;
+    }
+    if agent.contains("grpc-node") {
+        return Library::Node;
+    }
+    Library::Other
 }
 
 /// The client of a call that needs the cluster.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
-    habit: Habit,
+    pub(super) library: Library,
     pub(super) kind: Kind,
     at: Time,
     timeout: Option<Duration>,
@@ -82,33 +63,26 @@ impl Caller {
             Kind::Watch if has_token(headers) => Kind::WatchWithLogin,
             kind => kind,
         };
-        Some(Self { habit: Habit::of(headers), kind, at: core.now(), timeout: timeout_of(headers) })
+        let (library, timeout) = (library_of(headers), timeout_of(headers));
+        Some(Self { library, kind, at: core.now(), timeout })
     }
 
     /// Tells the service of a call what it must know to end that call.
-    pub(super) fn annotate<B>(self, request: &mut Request<B>) {
+    pub(super) fn annotate<B>(self, core: &CoreHandle, request: &mut Request<B>) {
         if self.kind.is_stream() {
-            request.extensions_mut().insert(StreamCaller { caller: self, attempt: self.attempt() });
+            request.extensions_mut().insert(StreamCaller(self.attempt(core)));
         } else if let (Kind::Write, Some(timeout)) = (self.kind, self.timeout) {
             request.extensions_mut().insert(Deadline(self.at + timeout));
         }
     }
 
-    /// Whether an unfit member may refuse this call.
-    pub(super) fn repeats(self, core: &CoreHandle) -> bool {
-        let fitness = core.fitness();
-        match self.habit {
-            Habit::Go | Habit::Repeats => true,
-            _ if !fitness.is_disk_full() => false,
-            // A second refusal fails its call, so it is refused only where waiting would not help.
-            Habit::Java => self.kind != Kind::Renewals,
-            Habit::Unknown => fitness.redirects.lock().is_gone_for(core.now(), self.kind),
-        }
-    }
-
-    fn attempt(self) -> Attempt {
-        let Self { kind, at, timeout, .. } = self;
-        Attempt { connection: ConnectionNumber::here().get(), kind, at, timeout }
+    fn attempt(self, core: &CoreHandle) -> Attempt {
+        let Self { library, kind, at, timeout } = self;
+        let here = ConnectionNumber::here();
+        let (connection, host) = (here.get(), here.address().map(|address| address.ip()));
+        let checks_health =
+            kind.is_stream() && core.fitness().health_watches.lock().contains_key(&connection);
+        Attempt { connection, host, library, checks_health, kind, at, timeout }
     }
 
     /// Returns the call to an unfit member if it is admitted, and otherwise its refusal.
@@ -127,20 +101,23 @@ impl Caller {
         }
         let mut hasher = DefaultHasher::new();
         (path, start).hash(&mut hasher);
-        let (fitness, attempt) = (context.core.fitness(), self.attempt());
+        let (fitness, attempt) = (context.core.fitness(), self.attempt(&context.core));
         let applied = context.core.with_facts(|facts| facts.applied);
         let (verdict, hold) = {
             let mut redirects = fitness.redirects.lock();
             redirects.handle_applied(self.at, applied);
             (redirects.handle_attempt(attempt, hasher.finish()), redirects.hold(attempt))
         };
-        if verdict != Verdict::Admit {
-            return Err(self.refusal(verdict));
+        if matches!(verdict, Verdict::AdmitAsLast | Verdict::Reconnect) {
+            ConnectionNumber::here().ask_to_reconnect();
+        }
+        if matches!(verdict, Verdict::Refuse | Verdict::Reconnect) {
+            return Err(self.refusal());
         }
         if let Some(hold) = hold
             && tokio::time::timeout(hold, fitness.until_fit()).await.is_err()
         {
-            return Err(self.refusal(Verdict::Refuse));
+            return Err(self.refusal());
         }
         let leaderless_max = LEADERLESS_CHECKS_MAX * context.limits.election_timeout;
         if fitness.redirects.lock().waives_leader(attempt, leaderless_max) {
@@ -149,33 +126,27 @@ impl Caller {
         Ok(request)
     }
 
-    fn refusal(self, verdict: Verdict) -> Response<Body> {
+    fn refusal(self) -> Response<Body> {
         let mut answer = Status::unavailable(SENT_AWAY).into_http();
-        let refuses_stream = match self.habit {
-            // After an error, it opens the stream of renewals again only after 500 ms. Its other
-            // calls may then have brought the turn back to this member, each time.
-            Habit::Go => self.kind == Kind::Renewals,
-            Habit::Java => true,
-            Habit::Repeats | Habit::Unknown => false,
-        };
-        let reconnects = verdict == Verdict::Reconnect;
-        answer.extensions_mut().insert(Dismissal { refuses_stream, reconnects });
+        if self.library.prefers_refused_stream(self.kind) {
+            answer.extensions_mut().insert(RefusedStream);
+        }
         answer
     }
 
     /// Returns the future of the status that ends this unary call early, if anything can.
     pub(super) fn ending(self, core: &CoreHandle) -> Option<impl Future<Output = Status> + use<>> {
-        if !self.repeats(core) && self.timeout.is_none() {
+        if !self.library.repeats() && self.timeout.is_none() {
             return None;
         }
-        let (core, attempt) = (core.clone(), self.attempt());
+        let (core, attempt) = (core.clone(), self.attempt(core));
         Some(async move {
             core.fitness().next_pulse().await;
-            let ends = |redirects: &mut Redirects, now| redirects.ends(now, attempt);
+            let ends = |redirects: &Redirects, now| redirects.ends(now, attempt);
             tokio::select! {
                 biased;
                 end = self.until_deadline(&core) => end,
-                () = self.until_sent_away(&core, attempt, ends) => Status::unavailable(SENT_AWAY),
+                end = until_sent_away(&core, attempt, ends) => end,
             }
         })
     }
@@ -186,54 +157,38 @@ impl Caller {
         tokio::time::sleep(timeout.saturating_sub(core.now().since(self.at))).await;
         Status::deadline_exceeded("context deadline exceeded")
     }
+}
 
-    async fn until_sent_away(
-        self,
-        core: &CoreHandle,
-        attempt: Attempt,
-        ends: impl Fn(&mut Redirects, Time) -> bool,
-    ) {
-        let fitness = core.fitness();
-        let mut changes = fitness.unfit.subscribe();
-        loop {
-            fitness.until_unfit().await;
-            let checks_health = fitness.health_watches.lock().contains_key(&attempt.connection);
-            let ends_once = checks_health && fitness.redirects.lock().may_end_once(attempt);
-            let may_end = self.repeats(core) || ends_once;
-            let may_end_later = self.kind.is_watch() && fitness.is_disk_full();
-            if !may_end && !may_end_later {
-                // Many such streams may be open, so they sleep until something changes.
-                let _ = changes.changed().await;
-                continue;
-            }
-            if may_end && ends(&mut fitness.redirects.lock(), core.now()) {
-                return;
-            }
-            tokio::time::sleep(Redirects::INTERVAL).await;
+async fn until_sent_away(
+    core: &CoreHandle,
+    attempt: Attempt,
+    ends: impl Fn(&Redirects, Time) -> bool,
+) -> Status {
+    let fitness = core.fitness();
+    loop {
+        fitness.until_unfit().await;
+        if ends(&fitness.redirects.lock(), core.now()) {
+            return Status::unavailable(SENT_AWAY);
         }
+        tokio::time::sleep(Redirects::interval_for(attempt)).await;
     }
 }
 
 /// The client of a stream, in the extensions of its request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct StreamCaller {
-    caller: Caller,
-    attempt: Attempt,
-}
+pub(super) struct StreamCaller(Attempt);
 
 impl StreamCaller {
     /// Resolves when its watches shall resume at another member.
     pub(super) async fn until_watches_end(self, core: CoreHandle) {
-        let ends = |redirects: &mut Redirects, now| redirects.ends(now, self.attempt);
-        self.caller.until_sent_away(&core, self.attempt, ends).await;
+        until_sent_away(&core, self.0, |redirects, now| redirects.ends(now, self.0)).await;
     }
 
     /// Resolves when a renewal that begins now shall be repeated at another member.
     pub(super) async fn until_renewal_ends(self, core: &CoreHandle) -> Status {
         let sent_at = core.now();
-        let ends = |it: &mut Redirects, now| it.ends_renewals(now, self.attempt, sent_at);
-        self.caller.until_sent_away(core, self.attempt, ends).await;
-        Status::unavailable(SENT_AWAY)
+        let ends = |redirects: &Redirects, now| redirects.ends_renewals(now, self.0, sent_at);
+        until_sent_away(core, self.0, ends).await
     }
 }
 

@@ -37,6 +37,7 @@ mod decode;
 mod election;
 mod error_delay;
 mod fair_queue;
+mod gateways;
 mod health;
 mod heavy_reads;
 mod kv;

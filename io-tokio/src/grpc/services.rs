@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Request, Response};
 use http_body::Frame;
@@ -38,6 +39,7 @@ use tower_service::Service;
 
 use super::backup::BackupService;
 use super::callers::Caller;
+use super::gateways::{FollowedStream, Gateways};
 use super::partial_messages::{Arrival, Arriving};
 use super::preconditions::{Preconditions, leader_lost, renews, requires_leader};
 use super::unary::PeekedBody;
@@ -56,6 +58,7 @@ pub struct Services(Arc<Inner>);
 struct Inner {
     context: ServiceContext,
     preconditions: Preconditions,
+    gateways: Gateways,
     kv: KvServer<ServiceContext>,
     watch: WatchServer<ServiceContext>,
     lease: LeaseServer<ServiceContext>,
@@ -112,6 +115,7 @@ impl Services {
             backup: backup.max_decoding_message_size(context.limits.message_bytes_max),
             usage: Arc::new(UsageService::new(context.clone())),
             preconditions: Preconditions::default(),
+            gateways: Gateways::default(),
             context,
         }))
     }
@@ -263,8 +267,8 @@ impl Services {
         let wants_leader = kind != CallKind::Unary && requires_leader(request.headers());
         let core = &inner.context.core;
         let caller = Caller::of(core, &request);
-        caller.inspect(|caller| caller.annotate(&mut request));
-        let lost = wants_leader
+        caller.inspect(|caller| caller.annotate(core, &mut request));
+        let ending = wants_leader
             .then(|| Box::pin(leader_lost(inner.context.clone(), renews(&request))) as Ending);
         let name = method.map(|method| METHODS[method].name).filter(|it| !has_own_visit(it));
         let visit =
@@ -272,14 +276,14 @@ impl Services {
         let visit = visit.map(Box::new);
         let answering = match caller {
             _ if method.is_none() => refused(nowhere(request.uri().path())),
-            Some(caller) if caller.repeats(core) && core.fitness().is_unfit() => {
-                self.clone().screen(caller, kind, request)
-            }
-            _ => self.admit(kind, request),
+            Some(caller) if core.fitness().is_unfit() => self.clone().screen(caller, kind, request),
+            Some(_) => self.admit(kind, request),
+            None => self.admit_and_report(kind, request),
         };
-        let since = Instant::now();
+        let _stream = caller.and_then(|caller| inner.gateways.follow(core, caller));
+        let (since, is_over) = (Instant::now(), false);
         let record =
-            |method| CallRecord { calls, method, since, span, visit, ending: lost, is_over: false };
+            |method| CallRecord { calls, method, since, span, visit, ending, is_over, _stream };
         let caller = caller.filter(|it| !it.kind.is_stream()).map(|it| (it, core.clone()));
         Counted { answering, caller, record: method.map(record) }
     }
@@ -287,6 +291,18 @@ impl Services {
     fn admit(&self, kind: CallKind, request: Request<Body>) -> Answering {
         let checked = self.0.preconditions.check(&self.0.context, kind, &request);
         checked.map_err(status).and_then(|()| self.begin(request)).unwrap_or_else(refused)
+    }
+
+    /// A gateway gets its report also with a refusal, as from a member without a leader.
+    fn admit_and_report(&self, kind: CallKind, request: Request<Body>) -> Answering {
+        let Some(report) = self.0.gateways.handle_probe(&self.0.context.core, request.headers())
+        else {
+            return self.admit(kind, request);
+        };
+        Box::pin(self.admit(kind, request).map_ok(|mut answer| {
+            answer.headers_mut().extend(report.into_headers());
+            answer
+        }))
     }
 
     /// Admits a call to an unfit member, or sends it away.
@@ -391,6 +407,7 @@ struct CallRecord {
     /// Ends a stream at the loss of a leader that it requires. Other calls have [`Caller::ending`].
     ending: Option<Ending>,
     is_over: bool,
+    _stream: Option<Box<FollowedStream>>,
 }
 
 type Ending = Pin<Box<dyn Future<Output = Status> + Send>>;

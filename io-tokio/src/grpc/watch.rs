@@ -16,6 +16,7 @@ use futures_core::Stream;
 use futures_core::future::BoxFuture;
 use quorate_core::auth::AuthInfo;
 use quorate_core::error::Refusal;
+use quorate_core::watch::is_sent_away;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::watch_server::Watch;
@@ -23,7 +24,7 @@ use tokio::task::JoinHandle;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::callers::StreamCaller;
-use super::watch_visits::{self, Creations, NO_WATCH, OpenWatches};
+use super::watch_visits::{self, Creations, OpenWatches};
 use super::{Answers, Credentials, ServiceContext, origin};
 use crate::driver::{StreamEntry, WatchStream};
 use crate::metrics::Calls;
@@ -50,7 +51,6 @@ impl Watch for ServiceContext {
             watches,
             listening: Some(tokio::spawn(listening)),
             stay,
-            is_sent_away: false,
             is_over: false,
             method,
             context: self.clone(),
@@ -103,7 +103,6 @@ struct Frames {
     listening: Option<JoinHandle<Option<Status>>>,
     /// Resolves when the client shall resume at another member.
     stay: Option<BoxFuture<'static, ()>>,
-    is_sent_away: bool,
     is_over: bool,
     /// The method's index in the counters.
     method: Option<usize>,
@@ -114,7 +113,6 @@ impl Frames {
     fn poll_stay(&mut self, cx: &mut Context<'_>) {
         if self.stay.as_mut().is_some_and(|stay| stay.as_mut().poll(cx).is_ready()) {
             self.stay = None;
-            self.is_sent_away = true;
             self.stream.send_away();
         }
     }
@@ -143,10 +141,7 @@ impl Stream for Frames {
         let end = match self.poll_end(cx) {
             Poll::Ready(end) => end,
             Poll::Pending => match ready!(self.stream.poll_recv(cx)) {
-                // Clients resume their watches after an error, and not after a cancellation.
-                Some(frame) if self.is_sent_away && is_last(&frame) => {
-                    Status::unavailable(SENT_AWAY)
-                }
+                Some(frame) if is_sent_away(&frame) => Status::unavailable(SENT_AWAY),
                 Some(mut frame) => {
                     let Self { watches, context, .. } = &mut *self;
                     watches.handle_response(context.core.accounts(), &mut frame);
@@ -159,11 +154,6 @@ impl Stream for Frames {
         self.is_over = true;
         Poll::Ready(Some(Err(end)))
     }
-}
-
-/// Whether the core ends the stream with this frame.
-const fn is_last(frame: &pb::WatchResponse) -> bool {
-    frame.canceled && !frame.created && frame.watch_id == NO_WATCH
 }
 
 impl Drop for Frames {

@@ -1,46 +1,69 @@
-//! Lets a service send a client away by the means of HTTP/2.
+//! Lets a service send a client away by the means of HTTP.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use http::Response;
+use quorate_core::redirects::Redirects;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// A connection makes way no sooner, so that the calls of a client with one endpoint are admitted.
-const AGE_MIN: Duration = Duration::from_secs(2);
+use super::ConnectionNumber;
+use crate::mutex::Mutex;
 
-/// A service's wishes, in the extensions of its response.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Dismissal {
-    /// Send REFUSED_STREAM instead of the response. gRPC then repeats the call once, at once.
-    pub(crate) refuses_stream: bool,
-    /// Send GOAWAY. Open calls go on.
-    pub(crate) reconnects: bool,
-}
+/// The open connections of this process, by their numbers.
+static LISTENERS: Mutex<BTreeMap<u64, Arc<Notify>>> = Mutex::new(BTreeMap::new());
 
-/// Carries out the dismissals of one connection.
-#[derive(Debug)]
-pub(super) struct Dismissals {
-    opened_at: Instant,
-    reconnect: Notify,
-}
+/// In the extensions of a response: send REFUSED_STREAM instead. gRPC then repeats the call once,
+/// at once.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RefusedStream;
 
-impl Dismissals {
-    pub(super) fn new() -> Self {
-        Self { opened_at: Instant::now(), reconnect: Notify::new() }
+pub(super) fn refuse_if_wished<B>(answer: Response<B>) -> Result<Response<B>, h2::Error> {
+    match answer.extensions().get() {
+        Some(RefusedStream) => Err(h2::Reason::REFUSED_STREAM.into()),
+        None => Ok(answer),
     }
+}
 
-    pub(super) fn apply<B>(&self, answer: Response<B>) -> Result<Response<B>, h2::Error> {
-        let wishes: Dismissal = answer.extensions().get().copied().unwrap_or_default();
-        if wishes.reconnects {
-            self.reconnect.notify_one();
+impl ConnectionNumber {
+    /// Sends GOAWAY, or `Connection: close` in HTTP/1. Open calls go on.
+    pub(crate) fn ask_to_reconnect(self) {
+        if let Some(asked) = LISTENERS.lock().get(&self.get()) {
+            asked.notify_one();
         }
-        if wishes.refuses_stream { Err(h2::Reason::REFUSED_STREAM.into()) } else { Ok(answer) }
+    }
+}
+
+/// Tells one connection when its client shall open another one.
+#[derive(Debug)]
+pub(super) struct Reconnect {
+    number: u64,
+    opened_at: Instant,
+    asked: Arc<Notify>,
+}
+
+impl Reconnect {
+    pub(super) fn listen(connection: ConnectionNumber) -> Self {
+        let (number, asked) = (connection.get(), Arc::<Notify>::default());
+        LISTENERS.lock().insert(number, asked.clone());
+        Self { number, opened_at: Instant::now(), asked }
     }
 
-    pub(super) async fn until_reconnect(&self) {
-        self.reconnect.notified().await;
-        tokio::time::sleep_until(self.opened_at + AGE_MIN).await;
+    pub(super) async fn until_asked(&self) {
+        self.asked.notified().await;
+    }
+
+    /// Like `until_asked`, but not before the connection is old enough.
+    pub(super) async fn until_due(&self) {
+        self.until_asked().await;
+        tokio::time::sleep_until(self.opened_at + Redirects::CONNECTION_AGE_MIN).await;
+    }
+}
+
+impl Drop for Reconnect {
+    fn drop(&mut self) {
+        LISTENERS.lock().remove(&self.number);
     }
 }
 
@@ -49,11 +72,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn young_connection_makes_way_later() {
-        let (dismissals, mut answer) = (Dismissals::new(), Response::new(()));
-        answer.extensions_mut().insert(Dismissal { reconnects: true, refuses_stream: false });
-        dismissals.apply(answer).unwrap();
-        tokio::time::timeout(90 * AGE_MIN, dismissals.until_reconnect()).await.unwrap();
-        assert!(dismissals.opened_at.elapsed() >= AGE_MIN);
+    async fn young_connection_makes_way_later_and_is_then_forgotten() {
+        let (number, age_min) = (ConnectionNumber::next(), Redirects::CONNECTION_AGE_MIN);
+        let reconnect = Reconnect::listen(number);
+        number.ask_to_reconnect();
+        tokio::time::timeout(90 * age_min, reconnect.until_due()).await.unwrap();
+        assert!(reconnect.opened_at.elapsed() >= age_min);
+        drop(reconnect);
+        assert!(!LISTENERS.lock().contains_key(&number.get()));
     }
 }

@@ -41,7 +41,7 @@ use super::capacity::{
     STRANGERS_MAX, STREAM_WINDOW_BYTES, STREAMS_MAX,
 };
 use super::connection_number::ConnectionNumber;
-use super::dismissal::Dismissals;
+use super::dismissal::{Reconnect, refuse_if_wished};
 use super::filtered_io::FilteredIo;
 use super::flush::deferred;
 use super::handshake::{KnownConnection, RemoteEnd, SILENCE_MAX};
@@ -420,8 +420,8 @@ async fn serve_http2(
     let io = Merged::new(io.for_http2(pings, other_side.address), PREFACE_BYTES);
     let (io, turns) = deferred(io, traffic);
     let closing = turns.clone();
-    let dismissals = Arc::new(Dismissals::new());
     let (until, number) = (stop.clone(), ConnectionNumber::next_from(other_side.address));
+    let reconnect = Reconnect::listen(number);
     let answer = service_fn(|mut request: Request<Incoming>| {
         other_side.annotate(&mut request);
         let call = activity.enter();
@@ -435,10 +435,9 @@ async fn serve_http2(
             Some(grpc) if is_grpc => number.enter(|| grpc.begin(request)),
             _ => Box::pin(answer_until(port.clone(), request, until.clone())),
         };
-        let dismissals = dismissals.clone();
         number.scope(async move {
             let Ok(answer) = answering.await;
-            dismissals.apply(call.follow(answer))
+            refuse_if_wished(call.follow(answer))
         })
     });
     let connection = http2.builder().serve_connection(TokioIo::new(io), answer);
@@ -448,7 +447,7 @@ async fn serve_http2(
         tokio::select! {
             biased;
             _ = stop.wait_for(|is_over| *is_over) => connection.as_mut().graceful_shutdown(),
-            () = dismissals.until_reconnect() => connection.as_mut().graceful_shutdown(),
+            () = reconnect.until_due() => connection.as_mut().graceful_shutdown(),
             () = activity.enough() => return None,
             ended = connection.as_mut() => return Some(ended),
         }
@@ -501,6 +500,7 @@ async fn serve_http1(
     let (io, input_end, watching) = SharedIo::new(io);
     let until = stop.clone();
     let number = ConnectionNumber::next_from(other_side.address);
+    let reconnect = Reconnect::listen(number);
     let answer = service_fn(|mut request: Request<Incoming>| {
         // This call only tests the way, and its sender knows better whether upgrades pass.
         let is_test = request.uri().path().ends_with("/Resume");
@@ -519,15 +519,22 @@ async fn serve_http1(
         .serve_connection(TokioIo::new(io), answer)
         .with_upgrades();
     let mut connection = pin!(connection);
+    let mut watching = pin!(watching);
     let is_over = tokio::select! {
         biased;
         _ = stop.wait_for(|is_over| *is_over) => false,
+        // Only the answer that is under way can announce the end of the connection.
+        () = reconnect.until_asked() => false,
         ended = connection.as_mut() => { ended?; true }
-        never = watching => match never {},
+        never = &mut watching => match never {},
     };
     if !is_over {
         connection.as_mut().graceful_shutdown();
-        connection.await?;
+        tokio::select! {
+            biased;
+            ended = connection => ended?,
+            never = watching => match never {},
+        }
     }
     if let Ok(upgraded) = taken.try_recv() {
         tokio::select! {

@@ -46,7 +46,7 @@ pub use connection_number::ConnectionNumber;
 pub use dial::{DialError, DialTimeouts, Dialer, Dialing, SocketSource};
 pub(crate) use dial::{Sockets, innermost};
 pub(crate) use dialed_http2_check::Http2Detector;
-pub(crate) use dismissal::Dismissal;
+pub(crate) use dismissal::RefusedStream;
 pub(crate) use handshake::SILENCE_MAX;
 pub use handshake::{ConnectionKind, ConnectionPolicy};
 pub use input_end::InputEnd;

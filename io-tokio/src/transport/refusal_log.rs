@@ -73,8 +73,9 @@ fn explain(code: u8) -> Option<&'static str> {
             Some("HTTP/2 stream reset with FLOW_CONTROL_ERROR: the client ignores its window")
         }
         Reason::REFUSED_STREAM => Some(
-            "HTTP/2 stream reset with REFUSED_STREAM: the connection has too many calls; raise \
-             --max-concurrent-streams, or use more connections",
+            "HTTP/2 stream reset with REFUSED_STREAM: unless this member has logged that it cannot \
+             serve, the connection has too many calls; raise --max-concurrent-streams, or use more \
+             connections",
         ),
         _ => None,
     }

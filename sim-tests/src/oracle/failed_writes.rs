@@ -1,11 +1,11 @@
 //! A put whose call has failed at its member never takes effect after a put that began later.
 //!
-//! A call fails when its member answers with an error, or ends it at its deadline. The check ends
-//! for the rest of a run once etcd or an older release takes part, or a clock has stood still. That
-//! exempts more than `docs/guarantees.md` does. Runs whose clocks differ by more than an eighth are
-//! not checked.
+//! A call fails when its member answers with an error, or ends it at its deadline. The limits are
+//! those of `docs/guarantees.md`. A call is not checked if its time overlaps with one in which etcd
+//! or an older release takes part, or with eight times the standstill of a clock. Runs whose clocks
+//! differ by more than an eighth are not checked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -23,6 +23,8 @@ use super::wrong;
 
 /// With this drift in both directions, one clock runs at just over seven eighths of another.
 const DRIFT_PPM_MAX: u64 = 62_500;
+/// A clock that has stood still suspends the promise for so many times as long.
+const STANDSTILLS_MAX: u32 = 8;
 /// The longest that a member's turn takes. An input has a time from within its turn.
 const TURN_MAX: Duration = Duration::from_millis(20);
 
@@ -37,8 +39,11 @@ struct Call {
 #[derive(Debug, Default)]
 pub(super) struct FailedWrites {
     pace: Pace,
-    /// Whether the run has left the conditions of the promise.
-    is_exempt: bool,
+    /// Calls that began before this time are outside the conditions of the promise.
+    exempt_until: Time,
+    /// The members that run etcd or an older release now, and those that know of one with etcd.
+    older: BTreeSet<MemberId>,
+    beside_etcd: BTreeSet<MemberId>,
     /// The last time at which each member read its clock, and that reading.
     clocks: BTreeMap<MemberId, (Time, Time)>,
     calls: BTreeMap<Token, Call>,
@@ -51,12 +56,28 @@ pub(super) struct FailedWrites {
 
 impl FailedWrites {
     pub(super) fn new(pace: Pace) -> Self {
-        Self { pace, is_exempt: pace.drift_ppm > DRIFT_PPM_MAX, ..Self::default() }
+        let exempt_until = if pace.drift_ppm > DRIFT_PPM_MAX { Time::FAR } else { Time::ZERO };
+        Self { pace, exempt_until, ..Self::default() }
+    }
+
+    fn is_mixed(&self) -> bool {
+        !self.older.is_empty() || !self.beside_etcd.is_empty()
+    }
+
+    /// Changes what is known of the members' programs.
+    fn follow_programs(&mut self, now: Time, change: impl FnOnce(&mut Self)) {
+        if self.is_mixed() {
+            self.exempt_until = self.exempt_until.max(now);
+        }
+        change(self);
     }
 
     fn follow_clock(&mut self, now: Time, member: MemberId, clock: Time) {
         let Some((then, before)) = self.clocks.insert(member, (now, clock)) else { return };
-        self.is_exempt |= self.pace.longest(clock.since(before)) + TURN_MAX < now.since(then);
+        if self.pace.longest(clock.since(before)) + TURN_MAX < now.since(then) {
+            let stood = now.since(then).saturating_sub(self.pace.shortest(clock.since(before)));
+            self.exempt_until = self.exempt_until.max(now + STANDSTILLS_MAX * stood);
+        }
     }
 
     fn follow_input(&mut self, now: Time, clock: Time, input: &StateInput) {
@@ -99,6 +120,8 @@ impl FailedWrites {
         let Call { began_at, failed_at, .. } = self.calls[&token];
         if let Some((later_began_at, later)) = self.youngest
             && failed_at.is_some_and(|failed_at| failed_at < later_began_at)
+            && began_at > self.exempt_until
+            && !self.is_mixed()
         {
             let what = format!(
                 "call {} takes effect after call {}, although it had failed before that one began",
@@ -111,10 +134,14 @@ impl FailedWrites {
     }
 }
 
+fn include(members: &mut BTreeSet<MemberId>, member: MemberId, is_included: bool) {
+    let _ = if is_included { members.insert(member) } else { members.remove(&member) };
+}
+
 impl Observer for FailedWrites {
     fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
         match seen {
-            Observation::Committed { entries, .. } if !self.is_exempt => {
+            Observation::Committed { entries, .. } => {
                 entries.iter().try_for_each(|entry| self.check_entry(entry))
             }
             _ => Ok(()),
@@ -123,13 +150,16 @@ impl Observer for FailedWrites {
 
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         match *seen {
-            ShellObservation::Configured(config) | ShellObservation::Opened(config) => {
-                self.is_exempt |= !config.expires_proposals;
+            ShellObservation::Opened(config) => {
+                let (member, is_older) = (config.member, !config.expires_proposals);
+                self.follow_programs(at, |it| include(&mut it.older, member, is_older));
                 // The member may run on another machine now.
-                self.clocks.remove(&config.member);
+                self.clocks.remove(&member);
             }
-            ShellObservation::EtcdKnown { has_etcd_members, .. } => {
-                self.is_exempt |= has_etcd_members;
+            ShellObservation::EtcdKnown { member, has_etcd_members } => {
+                self.follow_programs(at, |it| {
+                    include(&mut it.beside_etcd, member, has_etcd_members)
+                });
             }
             ShellObservation::Heard { member, clock, .. } => self.follow_clock(at, member, clock),
             ShellObservation::Fed { clock, input, .. } => self.follow_input(at, clock, input),
@@ -158,8 +188,7 @@ mod tests {
     }
 
     /// Call 1 begins at time 1 and fails at `failed_at`, and call 2 begins at time 3.
-    fn said(failed_at: u64, order: [u64; 2]) -> String {
-        let mut oracle = FailedWrites::default();
+    fn said(mut oracle: FailedWrites, failed_at: u64, order: [u64; 2]) -> String {
         for (call, at) in [(1, Time(1)), (2, Time(3))] {
             let (who, request) = (Ok(AuthInfo::default()), Request::Put(put(call)));
             oracle.follow_input(at, at, &StateInput::Request { token: Token(call), who, request });
@@ -174,7 +203,19 @@ mod tests {
 
     #[test]
     fn failed_put_may_only_precede_later_ones() {
+        let said = |failed_at, order| said(FailedWrites::default(), failed_at, order);
         assert_eq!([said(2, [1, 2]), said(4, [2, 1])], ["fine", "fine"]);
         assert!(said(2, [2, 1]).starts_with("call 1 takes effect after call 2"));
+    }
+
+    #[test]
+    fn older_release_excuses_only_the_calls_of_its_time() {
+        let upgraded_at = |time| {
+            let mut oracle = FailedWrites { older: [MemberId(1)].into(), ..<_>::default() };
+            oracle.follow_programs(Time(time), |it| it.older.clear());
+            said(oracle, 2, [2, 1])
+        };
+        assert_eq!(upgraded_at(1), "fine");
+        assert!(upgraded_at(0).starts_with("call 1 takes effect"));
     }
 }

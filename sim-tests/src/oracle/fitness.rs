@@ -5,8 +5,10 @@
 //! | hears no other member | two election timeouts; three and a half without fast failover |
 //! | applies none of its committed entries | five election timeouts, and the delay of an input |
 //!
-//! A member is checked when it sends a message, which shows that it runs. While it is unfit, it
-//! admits no call of etcd's client that has not tried another endpoint.
+//! A member is checked when it sends a message, which shows that it runs. [`clients`] checks what
+//! it does while it is unfit.
+
+mod clients;
 
 use std::collections::BTreeMap;
 
@@ -38,11 +40,12 @@ pub(super) struct Fitness {
     /// `None` if members do not send their clients away.
     silence_max: Option<Duration>,
     members: BTreeMap<MemberId, Member>,
+    clients: clients::Clients,
 }
 
 impl Fitness {
     pub(super) fn new(pace: Pace) -> Self {
-        Self { pace, ..Self::default() }
+        Self { pace, clients: clients::Clients::new(pace), ..Self::default() }
     }
 
     fn configure(&mut self, config: &Config) {
@@ -90,6 +93,7 @@ const fn late(what: String) -> Result<(), Violation> {
 
 impl Observer for Fitness {
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
+        self.clients.observe(at, seen).or_else(late)?;
         match seen {
             Observation::Sent(sent) => return self.check_running(at, sent.from),
             Observation::Started { member, stored, .. } => {
@@ -117,16 +121,13 @@ impl Observer for Fitness {
     }
 
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        self.clients.observe_shell(at, seen).or_else(late)?;
         match *seen {
             ShellObservation::Configured(config) => self.configure(config),
             ShellObservation::Heard { member, .. } => self.member(member).silent_since = at,
             ShellObservation::Noted { member, note: Note::Fitness { unfit, .. } } => {
                 self.member(member).unfit = *unfit;
                 self.member(member).stuck_since = at;
-            }
-            ShellObservation::FirstAttemptAdmitted { member, call, .. } => {
-                let Some(unfit) = self.member(member).unfit else { return Ok(()) };
-                return late(format!("member {member} keeps the new call {}: {unfit:?}", call.0));
             }
             ShellObservation::AtRest(rest) => {
                 return rest.quorum.iter().try_for_each(|id| self.check_at_rest(*id));

@@ -21,7 +21,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     ) {
         let timeout = *self.clients.rng[client].pick(&[SECOND, 3 * SECOND, 8 * SECOND]);
         let (first, gives_up_at) = (CallId(self.clients.last_call), self.now() + timeout);
-        self.attempt(client, node, purpose, operation, Attempts { first, count: 1, gives_up_at });
+        let attempts = Attempts { first, count: 1, gives_up_at, connection: 0 };
+        self.attempt(client, node, purpose, operation, attempts);
     }
 
     pub(super) fn attempt(

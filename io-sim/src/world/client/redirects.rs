@@ -1,21 +1,22 @@
-//! Unfit members send clients away, and these react as etcd's client does.
+//! Unfit members send clients away, and these react as their [libraries](super::habits) do.
 //!
 //! ```text
 //!   call --> unfit member --refused--> pause --> the same request, at the next endpoint
 //! ```
 //!
-//! This holds for workers, watchers and renewals, with [`Setup::EtcdClients`]. Every third client
-//! has one endpoint for each call. Oracles see each attempt as a call, and a refused one must have
-//! no effect.
+//! This holds for workers, watchers and renewals, with [`Setup::EtcdClients`]. Oracles see each
+//! attempt as a call, and a refused one must have no effect.
+
+use std::collections::BTreeMap;
 
 use quorate_core::Request;
 use quorate_core::error::Refusal;
 use quorate_core::ids::{StreamId, Token};
 use quorate_core::member::{Note, StateInput};
-use quorate_core::redirects::{self, Attempt, Kind};
-use quorate_core::time::Duration;
-use quorate_proto::etcdserverpb::WatchResponse;
+use quorate_core::redirects::{self, Attempt, Kind, Redirects};
+use quorate_core::time::{Duration, Time};
 
+use super::habits::{Connections, GATEWAY_HOST, Habits, Route};
 use super::{CallPurpose, OpenCall, ToClient, ToMember};
 use crate::world::driver::{Event, MILLISECOND, World};
 use crate::world::factory::Factory;
@@ -34,6 +35,23 @@ pub(in crate::world) struct Attempts {
     pub(super) first: CallId,
     pub(super) count: u32,
     pub(super) gives_up_at: u64,
+    /// The connection on which the last one has arrived.
+    pub(super) connection: u64,
+}
+
+/// What one process knows of the clients that it may send away.
+#[derive(Default)]
+pub(super) struct Screen {
+    redirects: Redirects,
+    connections: Connections,
+    /// Calls that wait for this member to be fit, and the time on its clock at which they give up.
+    held: BTreeMap<CallId, (Time, Operation)>,
+}
+
+impl Screen {
+    fn is_unfit(&self) -> bool {
+        self.redirects.unfit_since(Kind::Watch).is_some()
+    }
 }
 
 /// The kind of a call that needs the cluster.
@@ -45,6 +63,7 @@ fn kind_of(operation: &Operation) -> Option<Kind> {
             Request::LeaseKeepAlive(_) => Some(Kind::Renewals),
             Request::Put(_) | Request::DeleteRange(_) | Request::Txn(_) => Some(Kind::Write),
             Request::LeaseGrant(_) | Request::LeaseRevoke(_) => Some(Kind::Write),
+            Request::Auth(auth) if auth.authenticate.is_some() => Some(Kind::Login),
             _ => None,
         },
         (None, Operation::Range(_)) => None,
@@ -56,69 +75,140 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.setup.contains(&Setup::EtcdClients {})
     }
 
+    pub(super) fn has_mixed_clients(&self) -> bool {
+        self.setup.contains(&Setup::MixedClients {})
+    }
+
+    fn screen_at(&mut self, node: usize) -> &mut Screen {
+        self.clients.screens.entry(node).or_default()
+    }
+
     pub(in crate::world) fn follow_fitness(&mut self, node: usize, note: &Note) {
         let Note::Fitness { unfit, .. } = *note else { return };
         let clock = self.nodes[node].clock.local(self.now());
-        self.clients.redirects.entry(node).or_default().handle_fitness(clock, unfit);
+        self.screen_at(node).redirects.handle_fitness(clock, unfit);
     }
 
-    /// Returns a client's message, unless its member sends it away.
+    /// Returns a client's message, unless its member sends it away or holds it.
     pub(super) fn screen(
         &mut self,
         client: usize,
         node: usize,
         message: ToMember,
     ) -> Option<ToMember> {
-        let Some((attempt, fingerprint)) = self.attempt_of(client, node, &message) else {
+        let Some((kind, attempts)) = self.screened_kind(client, node, &message) else {
             return Some(message);
         };
-        let redirects = self.clients.redirects.entry(node).or_default();
-        if redirects.handle_attempt(attempt, fingerprint) == redirects::Verdict::Admit {
-            match message {
-                ToMember::Call(call, _) => {
-                    let open = self.clients.calls.get_mut(&call)?;
-                    open.admitted = Some(attempt);
-                    if open.attempts.count == 1 {
-                        let member = self.nodes[node].id();
-                        self.tell_shell(&ShellObservation::FirstAttemptAdmitted { member, call });
-                    }
-                }
-                ToMember::Open(id, _) => {
-                    self.clients.streams.get_mut(&id)?.admitted = Some(attempt)
-                }
-                ToMember::Watch(..) | ToMember::Close(_) => {}
-            }
-            return Some(message);
+        let (attempt, age) = self.attempt_of(client, node, kind, attempts);
+        let is_mixed = self.has_mixed_clients();
+        let Screen { redirects, connections, .. } = self.screen_at(node);
+        let verdict = redirects.handle_attempt(attempt, attempts.map_or(0, |it| it.first.0));
+        let hold = redirects.hold(attempt);
+        use redirects::Verdict::{Admit, AdmitAsLast, Reconnect};
+        if is_mixed && matches!(verdict, AdmitAsLast | Reconnect) {
+            connections.ask_to_reconnect(client);
         }
-        self.count_fired("sent-away");
+        let is_admitted = matches!(verdict, Admit | AdmitAsLast);
         match message {
             ToMember::Call(call, operation) => {
-                self.send_down(node, client, ToClient::SentAway(call, Box::new(operation)));
+                self.tell_screened(call, attempt, age, is_admitted);
+                if !is_admitted {
+                    self.send_call_away(call, operation);
+                    return None;
+                }
+                if let Some(hold) = hold {
+                    self.count_fired("call-held");
+                    self.screen_at(node).held.insert(call, (attempt.at + hold, operation));
+                    return None;
+                }
+                self.clients.calls.get_mut(&call)?.admitted = Some(attempt);
+                Some(ToMember::Call(call, operation))
             }
-            other => self.turn_down(node, client, &other, Outcome::Unknown),
+            ToMember::Open(stream, _) if is_admitted => {
+                self.clients.streams.get_mut(&stream)?.admitted = Some(attempt);
+                let (member, library) = (self.nodes[node].id(), attempt.library);
+                let resumes = library.repeats() && kind == Kind::Watch;
+                self.tell_shell(&ShellObservation::WatchesAdmitted { member, stream, resumes });
+                Some(message)
+            }
+            other => {
+                self.count_fired("sent-away");
+                self.turn_down(node, client, &other, Outcome::Unknown);
+                None
+            }
         }
-        None
     }
 
-    /// Returns the attempt that this message begins, with its fingerprint.
-    fn attempt_of(&self, client: usize, node: usize, message: &ToMember) -> Option<(Attempt, u64)> {
-        let (kind, timeout, fingerprint) = match message {
-            _ if !self.has_etcd_clients() => return None,
+    /// The kind of what this message begins, if a member may send that away.
+    fn screened_kind(
+        &self,
+        client: usize,
+        node: usize,
+        message: &ToMember,
+    ) -> Option<(Kind, Option<Attempts>)> {
+        match message {
+            _ if !self.has_etcd_clients() => None,
             // A paused process refuses nothing, and must not read a clock that is set back later.
-            _ if self.resumes_at(node).is_some() => return None,
+            _ if self.resumes_at(node).is_some() => None,
             ToMember::Call(call, operation) => {
                 let OpenCall { purpose, attempts, .. } = self.clients.calls.get(call)?;
-                matches!(purpose, CallPurpose::Planned(..) | CallPurpose::Lease).then_some(())?;
-                let left = Duration::from_nanos(attempts.gives_up_at.saturating_sub(self.now()));
-                (kind_of(operation)?, Some(left), attempts.first.0)
+                let is_screened = matches!(purpose, CallPurpose::Planned(..) | CallPurpose::Lease)
+                    || *purpose == CallPurpose::LogIn && self.has_mixed_clients();
+                Some((kind_of(operation).filter(|_| is_screened)?, Some(*attempts)))
             }
-            ToMember::Open(..) if self.clients.watcher_of(client).is_some() => {
-                (Kind::Watch, None, 0)
+            ToMember::Open(..) => {
+                let has_users = self.plan.shape.users > 0 && self.has_mixed_clients();
+                let logs_in = self.clients.watcher_of(client)?.is_multiple_of(2) && has_users;
+                Some((if logs_in { Kind::WatchWithLogin } else { Kind::Watch }, None))
             }
-            _ => return None,
-        };
+            ToMember::Watch(..) | ToMember::Close(_) => None,
+        }
+    }
+
+    /// Returns an attempt as its member sees it, and the age of its connection.
+    fn attempt_of(
+        &mut self,
+        client: usize,
+        node: usize,
+        kind: Kind,
+        attempts: Option<Attempts>,
+    ) -> (Attempt, Duration) {
+        let Habits { library, host, tells_deadlines, .. } = Habits::of(client, &self.setup);
+        let left = |it: Attempts| Duration::from_nanos(it.gives_up_at.saturating_sub(self.now()));
+        let timeout = attempts.map(left).filter(|_| tells_deadlines);
         let at = self.nodes[node].clock.local(self.now());
-        Some((Attempt { connection: client as u64, kind, at, timeout }, fingerprint))
+        let applied = self.nodes[node].view.as_ref().map(|view| view.facts().applied);
+        let screen = self.screen_at(node);
+        screen.redirects.handle_applied(at, applied.unwrap_or_default());
+        let (connection, age) = screen.connections.enter(at, client);
+        (Attempt { connection, host, library, checks_health: false, kind, at, timeout }, age)
+    }
+
+    fn tell_screened(&mut self, call: CallId, attempt: Attempt, age: Duration, is_admitted: bool) {
+        let Some(open) = self.clients.calls.get_mut(&call) else { return };
+        open.attempts.connection = attempt.connection;
+        let OpenCall { client, node, attempts: Attempts { first, .. }, .. } = *open;
+        let has_choice = match Habits::of(client, &self.setup).route {
+            Route::OneEndpoint => false,
+            // Renewals have only one round in which they can be told to reconnect.
+            Route::Balancer => age >= Redirects::CONNECTION_AGE_MIN && !attempt.kind.is_stream(),
+            Route::AllEndpoints => true,
+        };
+        self.tell_shell(&ShellObservation::Screened {
+            member: self.nodes[node].id(),
+            call,
+            first,
+            repeats: attempt.library.repeats(),
+            has_choice: has_choice && self.next_node(node) != node,
+            has_deadline: attempt.timeout.is_some(),
+            is_admitted,
+        });
+    }
+
+    fn send_call_away(&mut self, call: CallId, operation: Operation) {
+        let Some(&OpenCall { client, node, .. }) = self.clients.calls.get(&call) else { return };
+        self.count_fired("sent-away");
+        self.send_down(node, client, ToClient::SentAway(call, Box::new(operation)));
     }
 
     pub(super) fn pause_before_repeat(&mut self, call: CallId, operation: Box<Operation>) {
@@ -126,29 +216,75 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(in crate::world) fn repeat(&mut self, call: CallId, operation: Operation) {
-        let Some(open) = self.close_call(call, &Outcome::Refused(Refusal::Unhealthy)) else {
+        let refused = Outcome::Refused(Refusal::Unhealthy);
+        let Some(&OpenCall { client, attempts, .. }) = self.clients.calls.get(&call) else {
             return;
         };
-        let OpenCall { client, node, purpose, attempts, .. } = open;
-        let has_one_endpoint = client % 3 == 0;
-        if has_one_endpoint && attempts.count == ATTEMPTS_MAX {
+        let Habits { library, route, .. } = Habits::of(client, &self.setup);
+        // gRPC for Java repeats a call once.
+        if !library.repeats() && attempts.count > 1 {
+            return self.conclude(call, refused);
+        }
+        let Some(OpenCall { node, purpose, .. }) = self.close_call(call, &refused) else { return };
+        if route == Route::OneEndpoint && attempts.count == ATTEMPTS_MAX {
             let what = format!("call {} has one endpoint, which never admits it", attempts.first.0);
             self.object(Verdict::Liveness, "fitness", what);
         }
-        let node = if has_one_endpoint { node } else { self.next_node(node) };
+        let stays = match route {
+            Route::OneEndpoint => true,
+            Route::Balancer => self.connection_at(node, client) == Some(attempts.connection),
+            Route::AllEndpoints => false,
+        };
+        let node = if stays { node } else { self.next_node(node) };
         self.next_call();
         let attempts = Attempts { count: attempts.count + 1, ..attempts };
         self.attempt(client, node, purpose, operation, attempts);
     }
 
-    /// An unfit member ends calls and streams that it has admitted.
-    pub(in crate::world) fn end_admitted(&mut self, node: usize) {
-        let (clock, clients) = (self.nodes[node].clock.local(self.now()), &mut self.clients);
-        let redirects = clients.redirects.get_mut(&node);
-        let Some(redirects) = redirects.filter(|it| it.unfit_since(Kind::Watch).is_some()) else {
-            return;
+    fn connection_at(&self, node: usize, client: usize) -> Option<u64> {
+        let screen = self.clients.screens.get(&node)?;
+        screen.connections.number(self.nodes[node].clock.local(self.now()), client)
+    }
+
+    /// After a turn, a member decides on the calls that it holds, and on those that it has admitted.
+    pub(in crate::world) fn review_clients(&mut self, node: usize) {
+        let Some(screen) = self.clients.screens.get(&node) else { return };
+        let (is_unfit, clock) = (screen.is_unfit(), self.nodes[node].clock.local(self.now()));
+        if !screen.held.is_empty() {
+            self.end_holds(node, clock, is_unfit);
+        }
+        if is_unfit {
+            self.probe_as_gateway(node, clock);
+            self.end_admitted(node, clock);
+        }
+    }
+
+    fn end_holds(&mut self, node: usize, clock: Time, is_unfit: bool) {
+        let is_over = |_: &CallId, held: &mut (Time, Operation)| !is_unfit || held.0 <= clock;
+        let over: Vec<_> = self.screen_at(node).held.extract_if(.., is_over).collect();
+        for (call, (_, operation)) in over {
+            match self.clients.calls.get(&call) {
+                Some(_) if is_unfit => self.send_call_away(call, operation),
+                Some(open) => self.let_in(open.client, node, ToMember::Call(call, operation)),
+                None => {}
+            }
+        }
+    }
+
+    fn probe_as_gateway(&mut self, node: usize, clock: Time) {
+        let serves = |other: usize| {
+            let is_unfit = self.clients.screens.get(&other).is_some_and(Screen::is_unfit);
+            self.nodes[other].serves_clients() && self.resumes_at(other).is_none() && !is_unfit
         };
-        let mut ends = |at: usize, admitted: &mut Option<Attempt>| {
+        if self.has_mixed_clients() && (0..self.nodes.len()).any(serves) {
+            self.screen_at(node).redirects.handle_better_member(clock, GATEWAY_HOST);
+        }
+    }
+
+    fn end_admitted(&mut self, node: usize, clock: Time) {
+        let clients = &mut self.clients;
+        let redirects = &clients.screens[&node].redirects;
+        let ends = |at: usize, admitted: &mut Option<Attempt>| {
             let ends = |attempt: &mut Attempt| match attempt.kind {
                 Kind::Renewals => redirects.ends_renewals(clock, *attempt, attempt.at),
                 _ => redirects.ends(clock, *attempt),
@@ -165,15 +301,11 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.answer(node, call, Outcome::Unknown);
         }
         for stream in streams {
-            self.clients.streams.entry(stream).and_modify(|open| open.is_sent_away = true);
+            let library = Habits::of(self.clients.streams[&stream].client, &self.setup).library;
+            let (member, repeats) = (self.nodes[node].id(), library.repeats());
+            self.tell_shell(&ShellObservation::WatchesSentAway { member, stream, repeats });
             self.give_state(node, StateInput::StreamSentAway { stream });
         }
-    }
-
-    /// Whether this is the last frame of a stream that is sent away.
-    pub(in crate::world) fn is_end_of_stay(&self, stream: StreamId, frame: &WatchResponse) -> bool {
-        let is_last = frame.canceled && !frame.created && frame.watch_id == -1;
-        is_last && self.clients.streams.get(&stream).is_some_and(|open| open.is_sent_away)
     }
 
     /// Ends a stream with an error, after the frames that are on their way.
@@ -185,8 +317,9 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Tells a member's state the deadline that a call carries.
     pub(super) fn tell_deadline(&mut self, node: usize, call: CallId) {
         let Some(open) = self.clients.calls.get(&call) else { return };
-        let is_workers = matches!(open.purpose, CallPurpose::Planned(..));
-        if !is_workers || !self.has_etcd_clients() || !self.nodes[node].config.expires_proposals {
+        let is_told = matches!(open.purpose, CallPurpose::Planned(..))
+            && Habits::of(open.client, &self.setup).tells_deadlines;
+        if !is_told || !self.has_etcd_clients() || !self.nodes[node].config.expires_proposals {
             return;
         }
         let at = self.nodes[node].clock.local(open.attempts.gives_up_at);

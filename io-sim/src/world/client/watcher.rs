@@ -343,8 +343,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let watcher = self.clients.watcher_of(client).map(|n| &self.clients.watchers[n]);
         let frame_bytes_max = watcher.map_or(super::FRAME_BYTES_MAX, |it| it.frame_bytes_max);
         let user = watcher.map(|it| it.user).filter(|user| *user > 0).map(user_name);
-        let (up, down, is_broken, admitted, is_sent_away) = Default::default();
-        let open = Stream { client, node, up, down, is_broken, admitted, is_sent_away };
+        let (up, down, is_broken, admitted) = Default::default();
+        let open = Stream { client, node, up, down, is_broken, admitted };
         self.clients.streams.insert(stream, open);
         let (member, client_id) = (self.nodes[node].id(), ClientId(client as u32));
         self.tell(&Observation::StreamOpened { client: client_id, stream, member, user });

@@ -318,6 +318,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     ) {
         let next = self.next_node(node);
         let rest = self.clients.rng[client].between(1, 300) * MILLISECOND;
+        let is_repeated = self.repeats_failed_put(purpose, outcome);
         let worker = &mut self.clients.workers[client];
         worker.in_flight -= 1;
         worker.learn(outcome);
@@ -334,6 +335,9 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.clients.final_writes.insert(key, revision);
             }
             (CallPurpose::FinalWrite(key), _) => worker.owes.push_back(key),
+            (CallPurpose::Planned(number, tries), _) if is_repeated => {
+                worker.queue.push_front(CallPurpose::Planned(number, tries + 1));
+            }
             (CallPurpose::Planned(number, tries), Outcome::Refused(refusal))
                 if is_worth_a_retry(*refusal) && tries < TRIES_MAX =>
             {
@@ -343,6 +347,14 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         let rest = if is_served { 0 } else { rest };
         self.queue.push(self.now() + rest, Class::Client, Event::Wake(client));
+    }
+
+    /// An application puts a key again after a timeout, although the first put may still arrive.
+    fn repeats_failed_put(&self, purpose: CallPurpose, outcome: &Outcome) -> bool {
+        let CallPurpose::Planned(number, 0) = purpose else { return false };
+        matches!(outcome, Outcome::Unknown | Outcome::Refused(Refusal::Timeout))
+            && matches!(self.plan.client_calls[number].client_call, ClientCall::Put { .. })
+            && self.has_mixed_clients()
     }
 
     pub(super) fn wake_lease_client(&mut self, client: usize, number: usize) {

@@ -343,6 +343,8 @@ worded_enum! {
         }
         /// Clients repeat calls that are sent away, and members learn when a call has ended.
         EtcdClients "etcd-clients" {}
+        /// Such clients have several libraries and ways to the members, and repeat failed puts.
+        MixedClients "mixed-clients" {}
         /// Members that cannot serve keep their clients.
         KeepClients "keep-clients" {}
         /// Elections give overdue leases their whole time again.

@@ -72,6 +72,9 @@ impl Schedule {
         self.setup.extend((!rng.one_in(4)).then_some(Setup::EtcdClients {}));
         self.add_sometimes(10, Setup::KeepClients {}, rng);
         self.add_sometimes(10, Setup::RestartLeases {}, rng);
+        if self.setup.contains(&Setup::EtcdClients {}) {
+            self.add_sometimes(2, Setup::MixedClients {}, rng);
+        }
     }
 
     /// Most seeds have fast failover and batches, as servers have.

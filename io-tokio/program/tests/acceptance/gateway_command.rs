@@ -7,15 +7,18 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use crate::hung_disk::start_with_hang_files;
 use crate::lasting_tools;
 use crate::linked;
 use crate::members::{change, dismiss, grow};
+use crate::support::api::leader_of;
 use crate::support::ctl::Ctl;
 use crate::support::dns::NameServer;
 use crate::support::following::Following;
 use crate::support::pki::CertificateSpec;
 use crate::support::secured::{Pki, flag};
-use crate::support::{Cluster, Options, free_addr, wait_for, wait_for_some};
+use crate::support::wire::{Exchange, Next, SILENCE, ask};
+use crate::support::{Cluster, Options, free_addr, require_quorate, wait_for, wait_for_some};
 
 /// A running gateway, stopped when dropped.
 struct Relay {
@@ -86,7 +89,7 @@ fn frozen_member_loses_its_connections_without_credentials() {
     let mut connection = pki.secure(TcpStream::connect(relay.addr).unwrap());
     // On a busy machine, the reset may come already now.
     let _ = connection.conn.complete_io(&mut connection.sock);
-    connection.sock.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
+    connection.sock.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
     // The connection is with one of them.
     let mut members = cluster.members.iter().cycle();
     wait_for("a reset", || {
@@ -96,6 +99,65 @@ fn frozen_member_loses_its_connections_without_credentials() {
         member.signal(Signal::CONT);
         read.is_err_and(|error| error.kind() != ErrorKind::WouldBlock)
     });
+}
+
+#[test]
+fn frozen_member_keeps_the_connections_that_would_lose_a_watch() {
+    require_quorate();
+    let cluster = Cluster::start(3);
+    let leader = leader_of(&cluster);
+    let member = &cluster.members[(leader + 1) % 3];
+    let relay = Relay::start(&[format!("--endpoints={}", cluster.endpoints())], None);
+    let mut watch = wait_for_some("a watch at that member", || {
+        let create = br#"{"create_request":{"key":"dw=="}}"#;
+        let mut watch = Exchange::start(relay.addr, "POST /v3/watch", "", create);
+        assert_eq!(watch.status(), 200);
+        let id = member.api().status().unwrap().header.unwrap().member_id;
+        watch.chunk().contains(&id.to_string()).then_some(watch)
+    });
+    let plain = Vec::from_iter((0..9).map(|_| TcpStream::connect(relay.addr).unwrap()));
+    plain.iter().for_each(|it| it.set_nonblocking(true).unwrap());
+    // Meanwhile, the member tells the gateway of the watch.
+    assert_eq!(watch.next(2 * SILENCE), Next::Silence);
+    member.signal(Signal::STOP);
+    let is_reset =
+        |it: &TcpStream| it.peek(&mut [0]).is_err_and(|it| it.kind() == ErrorKind::ConnectionReset);
+    wait_for("a reset", || plain.iter().any(is_reset));
+    member.signal(Signal::CONT);
+    cluster.members[leader].api().put_until_acked("w", b"");
+    assert!(watch.chunk().contains("events"));
+}
+
+#[test]
+fn stale_member_gives_up_its_connections_and_gets_none_without_a_quorum() {
+    require_quorate();
+    let (mut cluster, hang_files) = start_with_hang_files();
+    let leader = leader_of(&cluster);
+    let [stale, other] = [1, 2].map(|step| (leader + step) % 3);
+    let lease = format!(r#"{{"ID":{}}}"#, cluster.members[leader].api().grant(600).unwrap());
+    std::fs::write(&hang_files[stale], b"").unwrap();
+    cluster.members[leader].api().put_until_acked("key", b"news");
+    cluster.members[stale].wait_for_log("its disk lacks entries that a majority has");
+    let address = cluster.members[stale].client;
+    let is_last_call = || {
+        let mut renewal =
+            Exchange::start(address, "POST /v3/lease/keepalive", "", lease.as_bytes());
+        renewal.status();
+        renewal.head.contains("connection: close")
+    };
+    assert!(!is_last_call(), "no better member is known");
+    let relay = Relay::start(&[format!("--endpoints={}", cluster.endpoints())], None);
+    wait_for("the gateway's word", is_last_call);
+
+    wait_for("the news", || cluster.members[other].api().range_all(true).unwrap().count == 1);
+    cluster.members[leader].kill();
+    let deactivated = format!("{}\",\"error\":\"it cannot serve", cluster.members[other].client);
+    relay.process.wait_for_log(&deactivated);
+    let read = br#"{"key":"a2V5","serializable":true}"#;
+    for _ in 0..4 {
+        let (_, answer) = ask(relay.addr, "POST /v3/kv/range", "", read);
+        assert!(answer.contains(r#""count":"1""#), "{answer}");
+    }
 }
 
 #[test]

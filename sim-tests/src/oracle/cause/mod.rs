@@ -13,6 +13,7 @@ mod alarms;
 mod calls;
 mod events;
 mod excuses;
+mod handovers;
 mod leaders;
 mod remedies;
 mod table;
@@ -51,6 +52,7 @@ struct Checks {
     events: events::Events,
     waits: waits::Waits,
     remedies: remedies::Remedies,
+    handovers: handovers::Handovers,
 }
 
 impl Causes {
@@ -62,6 +64,7 @@ impl Causes {
 impl Checks {
     fn check(&mut self, now: Time, seen: &Observation) -> Checked {
         self.remedies.follow(now, seen);
+        self.handovers.follow(seen);
         self.calls.observe(&self.truth, now, seen)?;
         self.leaders.observe(&mut self.truth, now, seen)?;
         self.alarms.observe(&self.truth, now, seen)
@@ -73,6 +76,7 @@ impl Checks {
         self.leaders.follow_shell(truth, now, seen);
         self.events.follow_shell(now, seen);
         self.remedies.follow_shell(truth, now, seen);
+        self.handovers.check(truth, now, seen)?;
         match *seen {
             ShellObservation::Elapsed { idle_since, .. } => {
                 let elapsed = Elapsed { now, idle_since };

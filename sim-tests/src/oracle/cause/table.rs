@@ -176,6 +176,8 @@ pub(super) const REPORT_MAX: Span = Span::Millis(2_000);
 pub(super) const DETOUR_MAX: Span = Span::Millis(1);
 /// It begins after `--replace-after`.
 pub(super) const REPLACEMENT_MAX: Span = Span::Elections(20);
+/// The time between two handovers of one member for a slow disk.
+pub(super) const REST_MIN: Span = Span::Elections(19);
 /// The time for which a member must have run until its priority counts.
 pub(super) const PROBATION_MIN: Span = Span::Elections(9);
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   ticks without an answer   0 1 2 3 4 5 6 7 8
-//!                                   |         '- its connections are closed
+//!                                   |         '- its connections may be closed
 //!                                   '- new connections go elsewhere
 //! ```
 //!
@@ -15,8 +15,8 @@
 const OVERDUE_TICKS: u32 = 3;
 /// Ticks without an answer after which it may be left.
 pub(crate) const SILENCE_TICKS: u32 = 8;
-/// Ticks for which another must do better than a learner.
-const LEARNER_TICKS: u32 = 3;
+/// Ticks for which another must do better before that counts.
+const WORSE_TICKS: u32 = 3;
 /// Ticks for which another must do better than a member that cannot serve. These take 4 s in the
 /// monitor, so that member first has time to tell its watches their progress.
 const UNFIT_TICKS: u32 = 16;
@@ -77,17 +77,22 @@ impl EndpointFitness {
         self.condition() == Condition::Silent && self.silent_ticks < SILENCE_TICKS
     }
 
-    /// Whether the connections of other programs are to be closed. A member that says that it
-    /// cannot serve knows their calls, and ends only those that are safe to end.
-    pub(crate) fn needs_reset(&self) -> bool {
-        self.is_abandoned() && self.condition() != Condition::Unfit
+    /// The ticks for which it has been silent while another did better, once it is abandoned.
+    pub(crate) fn abandoned_silence(&self) -> Option<u32> {
+        let is_abandoned = self.condition() == Condition::Silent && self.is_abandoned();
+        is_abandoned.then(|| self.silent_ticks.min(self.worse_ticks.saturating_add(OVERDUE_TICKS)))
+    }
+
+    /// Whether another endpoint has done better for longer than members take to fail together.
+    pub(crate) const fn has_long_been_worse(&self) -> bool {
+        self.worse_ticks >= WORSE_TICKS
     }
 
     /// Whether this program's own connections are to be closed.
     pub(crate) fn is_abandoned(&self) -> bool {
         match self.condition() {
             Condition::Fit | Condition::Running => false,
-            Condition::Learner => self.worse_ticks >= LEARNER_TICKS,
+            Condition::Learner => self.has_long_been_worse(),
             Condition::Unfit => self.worse_ticks >= UNFIT_TICKS,
             Condition::Silent => {
                 !self.is_undecided() && self.worse_ticks >= SILENCE_TICKS - OVERDUE_TICKS
@@ -136,16 +141,17 @@ mod tests {
     }
 
     #[test]
-    fn only_a_silent_endpoint_has_the_connections_of_others_reset() {
-        let needs_reset = |report| {
+    fn silence_counts_only_while_another_endpoint_does_better() {
+        let silence = |report, ticks_alone| {
             let mut fitness = EndpointFitness::default();
-            for _ in 0..100 {
+            for tick in 0..100 {
                 fitness.on_tick(Some(report));
-                fitness.compare(Condition::Fit);
+                fitness.compare(if tick < ticks_alone { report } else { Condition::Fit });
             }
-            fitness.needs_reset()
+            fitness.abandoned_silence()
         };
-        assert_eq!([Condition::Silent, Condition::Unfit].map(needs_reset), [true, false]);
+        assert_eq!([0, 90].map(|alone| silence(Condition::Silent, alone)), [Some(100), Some(13)]);
+        assert_eq!(silence(Condition::Unfit, 0), None);
     }
 
     #[test]

@@ -38,8 +38,13 @@ pub(crate) fn monitored(client: Client) -> Client {
         return client;
     }
     let dialer = client.dialer().clone();
-    let settings =
-        Settings { dialer, delay: DELAY, tick: TICK, refusal_pause_max: REFUSAL_PAUSE_MAX };
+    let settings = Settings {
+        dialer,
+        delay: DELAY,
+        tick: TICK,
+        refusal_pause_max: REFUSAL_PAUSE_MAX,
+        is_gateway: false,
+    };
     let start = |url: Url| (url.place.clone(), Probe::start(url, settings.clone()));
     let probes = Arc::new(Mutex::new(urls.into_iter().map(start).collect()));
     let ticked = Arc::downgrade(&probes);

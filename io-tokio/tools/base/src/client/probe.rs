@@ -7,24 +7,27 @@
 //!
 //! A member logs each connection that it refuses, so those attempts become rare.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use quorate_core::redirects::GatewayReport;
 use quorate_io_tokio::address::Url;
-use quorate_io_tokio::client::internal::open_socket;
+use quorate_io_tokio::client::internal::{GATEWAY_HAS_BETTER, GATEWAY_REPORT, open_socket};
 use quorate_io_tokio::keep_task_running;
 use quorate_io_tokio::transport::Dialer;
 use quorate_proto::etcdserverpb::WatchCreateRequest;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
-use quorate_proto::health::HealthCheckRequest;
 use quorate_proto::health::health_check_response::ServingStatus;
 use quorate_proto::health::health_client::HealthClient;
+use quorate_proto::health::{HealthCheckRequest, HealthCheckResponse};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
-use tonic::{Code, Request};
+use tonic::{Code, Request, Response, Status};
 
 use super::fitness::{Condition, EndpointFitness};
 use super::watch::Requests;
@@ -49,6 +52,8 @@ pub(crate) struct Settings {
     pub(crate) tick: Duration,
     /// Longest pause after a member has refused the probe's connection.
     pub(crate) refusal_pause_max: Duration,
+    /// Whether members get this program's word on the others, and report to it.
+    pub(crate) is_gateway: bool,
 }
 
 /// The IDs with which an endpoint answers.
@@ -65,6 +70,8 @@ pub(crate) struct Report {
     pub(crate) identity: Option<Identity>,
     /// Why there is no gRPC connection.
     pub(crate) error: Option<String>,
+    /// The member's last report to the gateway. It stays while the member is silent.
+    pub(crate) told: Arc<GatewayReport>,
 }
 
 /// An endpoint that is probed until this is dropped.
@@ -75,18 +82,22 @@ pub(crate) struct Probe {
     pub(crate) report: Report,
     reports: watch::Receiver<Report>,
     closing: watch::Sender<()>,
+    has_better: Arc<AtomicBool>,
     task: JoinHandle<()>,
 }
 
 impl Probe {
     pub(crate) fn start(url: Url, settings: Settings) -> Self {
         let (sender, reports) = watch::channel(Report::default());
+        let has_better = Arc::<AtomicBool>::default();
+        let prober = Prober { url, settings, reports: sender, has_better: has_better.clone() };
         Self {
             fitness: EndpointFitness::default(),
             report: Report::default(),
             reports,
             closing: watch::Sender::new(()),
-            task: tokio::spawn(Prober { url, settings, reports: sender }.run()),
+            has_better,
+            task: tokio::spawn(prober.run()),
         }
     }
 
@@ -103,6 +114,11 @@ impl Probe {
         if self.fitness.is_abandoned() {
             self.close_connections();
         }
+    }
+
+    /// Sets what the next probes tell the member.
+    pub(crate) fn tell(&self, has_better: bool) {
+        self.has_better.store(has_better, Ordering::Relaxed);
     }
 
     pub(crate) fn close_connections(&self) {
@@ -125,6 +141,7 @@ struct Prober {
     url: Url,
     settings: Settings,
     reports: watch::Sender<Report>,
+    has_better: Arc<AtomicBool>,
 }
 
 impl Prober {
@@ -160,7 +177,8 @@ impl Prober {
     }
 
     fn report_error(&self, condition: Condition, error: String) {
-        self.reports.send_replace(Report { condition, identity: None, error: Some(error) });
+        let told = self.reports.borrow().told.clone();
+        self.reports.send_replace(Report { condition, identity: None, error: Some(error), told });
     }
 
     /// Opens a connection, and ends it without a byte, which members do not log. The kernel accepts
@@ -179,23 +197,37 @@ impl Prober {
     /// Reports the member's health until the connection fails.
     async fn follow_health(&self, channel: Channel) {
         let mut identity = None;
-        while let Ok(Some(condition)) = timeout(ANSWER_MAX, ask_health(channel.clone())).await {
+        while let Ok(Some((condition, told))) = timeout(ANSWER_MAX, self.ask_health(&channel)).await
+        {
             if identity.is_none() && condition != Condition::Learner {
                 identity = timeout(ANSWER_MAX, ask_identity(channel.clone())).await.ok().flatten();
             }
-            self.reports.send_replace(Report { condition, identity, error: None });
+            let told = Arc::new(told);
+            self.reports.send_replace(Report { condition, identity, error: None, told });
             let is_learner = condition == Condition::Learner;
             sleep(if is_learner { LEARNER_PAUSE } else { self.settings.tick }).await;
         }
     }
+
+    /// Returns `None` if the connection is broken. etcd and earlier releases report nothing.
+    async fn ask_health(&self, channel: &Channel) -> Option<(Condition, GatewayReport)> {
+        let mut request = Request::new(HealthCheckRequest::default());
+        // Without this, a member of etcd that is cut off says that it serves.
+        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        if self.settings.is_gateway {
+            let word = if self.has_better.load(Ordering::Relaxed) { "true" } else { "false" };
+            request.metadata_mut().insert(GATEWAY_HAS_BETTER, MetadataValue::from_static(word));
+        }
+        let answer = HealthClient::new(channel.clone()).check(request).await;
+        let metadata = answer.as_ref().map_or_else(Status::metadata, Response::metadata);
+        let report = metadata.get_bin(GATEWAY_REPORT).and_then(|value| value.to_bytes().ok());
+        let report = report.and_then(|bytes| GatewayReport::parse(&bytes)).unwrap_or_default();
+        Some((condition_in(answer)?, report))
+    }
 }
 
-/// Returns `None` if the connection is broken.
-async fn ask_health(channel: Channel) -> Option<Condition> {
-    let mut request = Request::new(HealthCheckRequest::default());
-    // Without this, a member of etcd that is cut off says that it serves.
-    request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-    Some(match HealthClient::new(channel).check(request).await {
+fn condition_in(answer: Result<Response<HealthCheckResponse>, Status>) -> Option<Condition> {
+    Some(match answer {
         Ok(answer) if answer.get_ref().status() == ServingStatus::Serving => Condition::Fit,
         Err(status) if std::error::Error::source(&status).is_some() => return None,
         Err(status) if status.code() == Code::Unimplemented => Condition::Fit,

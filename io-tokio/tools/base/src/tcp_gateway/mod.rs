@@ -12,11 +12,9 @@
 //!
 //! Invariants
 //! - A connection goes to one member until either side closes it, or until that member is silent
-//!   while another does better. Then both sides are reset. A living member that cannot serve sends
-//!   its clients away itself.
+//!   while another does better ([`connection`]). A living member that cannot serve sends its
+//!   clients away itself.
 //! - If no member can be reached, connections are closed.
-//! - Data is sent on as soon as it arrives, in both directions (`TCP_NODELAY`). Otherwise the last
-//!   bytes of a large answer wait for a delayed acknowledgement, 40 ms.
 //! - At most `CONNECTIONS_MAX` connections are forwarded at a time; others wait in the system's
 //!   backlog.
 //!
@@ -24,6 +22,7 @@
 //!
 //! See etcd v3.7.1 `server/etcdmain/gateway.go`, `server/proxy/tcpproxy/userspace.go`
 
+mod connection;
 mod members;
 mod pool;
 mod roster;
@@ -37,20 +36,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use quorate_io_tokio::address::{Address, Url};
+use quorate_io_tokio::address::Url;
 use quorate_io_tokio::client::Limits;
 use quorate_io_tokio::client::connector::{Connector, Secure};
-use quorate_io_tokio::client::internal::{connect_tcp, first_success};
 use quorate_io_tokio::logging::LastLogged;
 use quorate_io_tokio::logging::LogLevel;
 use quorate_io_tokio::process::raise_descriptors;
 use quorate_io_tokio::srv::Target;
 use quorate_io_tokio::tls::Source;
 use quorate_io_tokio::transport::{self, DialTimeouts};
-use socket2::SockRef;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::client::Client;
@@ -60,18 +57,15 @@ use crate::command_line::connection_args::ask_identity;
 use crate::command_line::domain::Domain;
 use crate::command_line::flags::{self, duration};
 use crate::command_line::{self, Failure, signals};
+use connection::{DIAL_MAX, accept, carry};
 use members::Members;
-use pool::{Candidate, Pool};
+use pool::Pool;
 use roster::Roster;
 
 /// Most connections forwarded at once.
 const CONNECTIONS_MAX: usize = transport::capacity::CONNECTIONS_MAX / 2;
-/// With this interval of probes, a member is left after 0.8 s of silence.
+/// The interval of probes.
 const TICK: Duration = Duration::from_millis(100);
-/// Time after which the next member is dialled as well.
-const HEAD_START: Duration = Duration::from_millis(250);
-/// Time limit of connecting to a member.
-const DIAL_MAX: Duration = Duration::from_secs(5);
 /// Replaces a `--retry-delay` of zero.
 const RETRY_DELAY: Duration = Duration::from_secs(300);
 /// Pause when the system has no descriptor for a connection.
@@ -209,6 +203,7 @@ async fn run(start: &Start) -> Result<(), Failure> {
         delay: Duration::ZERO,
         tick: TICK,
         refusal_pause_max: members.refusal_pause.max(TICK),
+        is_gateway: true,
     };
     let pool = RefCell::new(Pool::new(roster, settings));
     let tick = async || {
@@ -300,54 +295,5 @@ async fn serve(listener: &TcpListener, pool: &RefCell<Pool>) {
             carry(incoming, candidates).await;
             drop(place);
         });
-    }
-}
-
-async fn accept(listener: &TcpListener) -> std::io::Result<TcpStream> {
-    let (stream, _) = listener.accept().await?;
-    // Fails only if the client has gone already, which `carry` notices.
-    let _ = stream.set_nodelay(true);
-    Ok(stream)
-}
-
-async fn carry(mut incoming: TcpStream, candidates: Vec<Candidate>) {
-    let dial =
-        |Candidate { place, closing }| async move { Some((connect(&place).await.ok()?, closing)) };
-    let attempts = candidates.into_iter().map(dial).collect();
-    let Some((mut outgoing, mut closing)) = first_success(attempts, HEAD_START).await else {
-        return;
-    };
-    tokio::select! {
-        biased;
-        _ = closing.changed() => {}
-        // An error ends the connection as a close does.
-        _ = tokio::io::copy_bidirectional(&mut incoming, &mut outgoing) => return,
-    }
-    // A reset discards unsent requests, which would otherwise reach the member when it returns.
-    for stream in [incoming, outgoing] {
-        let _ = SockRef::from(&stream).set_linger(Some(Duration::ZERO));
-    }
-}
-
-async fn connect(place: &Address) -> std::io::Result<TcpStream> {
-    let Address::Port { host, port } = place else {
-        return Err(std::io::Error::other("the gateway forwards only to TCP ports"));
-    };
-    timeout(DIAL_MAX, connect_tcp(host, *port)).await?
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn both_sides_of_a_connection_send_at_once() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let place = Address::Port {
-            host: "127.0.0.1".to_owned(),
-            port: listener.local_addr().unwrap().port(),
-        };
-        let (incoming, outgoing) = tokio::join!(accept(&listener), connect(&place));
-        assert!(incoming.unwrap().nodelay().unwrap() && outgoing.unwrap().nodelay().unwrap());
     }
 }

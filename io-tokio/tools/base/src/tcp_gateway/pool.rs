@@ -1,15 +1,18 @@
 //! Probes the endpoints, and selects the member for each connection.
 //!
 //! Among the members that are doing best, those with the lowest priority number take turns. If some
-//! have weights, they are selected at random by weight, and those without weight rarely.
+//! have weights, they are selected at random by weight, and those without weight rarely. If no member
+//! serves, those with the newest data come first, because they can still answer serializable reads.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use quorate_io_tokio::address::{Address, Url};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use super::connection::Silence;
 use super::roster::{Listing, Roster};
 use crate::client::fitness::Condition;
 use crate::client::probe::{Probe, Settings};
@@ -30,6 +33,7 @@ struct Remote {
     probe: Probe,
     /// The condition that was last logged, and whether another cluster answered.
     logged: Option<(Condition, bool)>,
+    silence: watch::Sender<Option<Silence>>,
 }
 
 /// An endpoint for a new connection.
@@ -37,6 +41,8 @@ pub(super) struct Candidate {
     pub(super) place: Address,
     /// Changes, or ends, when the connection must be closed.
     pub(super) closing: watch::Receiver<()>,
+    /// Changes in each tick in which the member is silent while another does better.
+    pub(super) silence: watch::Receiver<Option<Silence>>,
 }
 
 impl Pool {
@@ -61,6 +67,7 @@ impl Pool {
             self.remotes.entry(url.clone()).or_insert_with(|| Remote {
                 probe: Probe::start(url.clone(), self.settings.clone()),
                 logged: None,
+                silence: watch::Sender::default(),
             });
         }
     }
@@ -72,8 +79,8 @@ impl Pool {
         let best = self.usable().map(|url| self.condition(url)).max().unwrap_or_default();
         for (url, remote) in &mut self.remotes {
             let is_foreign = self.roster.is_foreign(url);
-            remote.probe.fitness.compare(best);
-            if is_foreign || remote.probe.fitness.needs_reset() {
+            remote.compare(best, self.settings.tick);
+            if is_foreign {
                 remote.probe.close_connections();
             }
             remote.log_change(&url.place, is_foreign);
@@ -103,8 +110,10 @@ impl Pool {
     pub(super) fn candidates(&mut self) -> Vec<Candidate> {
         self.turn = self.turn.wrapping_add(1);
         let rank = |url: &Url| {
-            let priority = self.roster.entries[url].priority;
-            (Reverse(self.condition(url)), priority, self.roster.is_detour(url))
+            let (condition, priority) = (self.condition(url), self.roster.entries[url].priority);
+            let revision = self.remotes[url].probe.report.told.revision;
+            let revision = (condition == Condition::Unfit).then_some(revision);
+            (Reverse((condition, revision)), priority, self.roster.is_detour(url))
         };
         let mut urls: Vec<_> = self.usable().collect();
         urls.sort_by_key(|url| rank(url));
@@ -115,12 +124,29 @@ impl Pool {
         let candidate = |url: &Url| Candidate {
             place: url.place.clone(),
             closing: self.remotes[url].probe.closing(),
+            silence: self.remotes[url].silence.subscribe(),
         };
         urls.into_iter().map(candidate).collect()
     }
 }
 
 impl Remote {
+    /// A member that cannot serve knows its clients' calls, so it only learns that they can move.
+    fn compare(&mut self, best: Condition, tick: Duration) {
+        self.probe.fitness.compare(best);
+        let Probe { fitness, report, .. } = &self.probe;
+        self.probe.tell(best == Condition::Fit && fitness.has_long_been_worse());
+        if fitness.condition() == Condition::Learner && fitness.is_abandoned() {
+            self.probe.close_connections();
+        }
+        let silence = |ticks| Silence { duration: ticks * tick, told: report.told.clone() };
+        let silence = fitness.abandoned_silence().map(silence);
+        self.silence.send_if_modified(|known| {
+            *known = silence;
+            known.is_some()
+        });
+    }
+
     fn log_change(&mut self, address: &Address, is_foreign: bool) {
         let Probe { fitness, report, .. } = &self.probe;
         let state = Some((fitness.condition(), is_foreign));

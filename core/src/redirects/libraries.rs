@@ -1,0 +1,92 @@
+//! What client libraries do when they are sent away, and what the end of a connection costs them.
+
+use super::Kind;
+use crate::time::Duration;
+
+/// The time for which trouble counts as short: a client loses less by waiting than by losing a
+/// stream. It covers a fault of 12 s, and the repair of the members' connections.
+pub(super) const SHORT_TROUBLE_MAX: Duration = Duration::from_secs(16);
+/// The silence after which a gateway moves a client. New calls then succeed within 2 s.
+const SILENCE_MAX: Duration = Duration::from_millis(1_700);
+/// The longest wait of a client that may not resume its streams. A lease of 10 s outlasts it.
+const WAIT_MAX: Duration = Duration::from_millis(4_500);
+
+/// The library of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Library {
+    /// etcd's client for Go repeats refused calls, and resumes streams.
+    Go,
+    /// The client has said that it does the same.
+    Repeating,
+    /// gRPC for Java repeats a refused call once, and jetcd resumes streams.
+    Java,
+    /// `etcd3` makes no call for 5 s after three errors in a row. Each stream that ends is one.
+    Node,
+    /// It may neither repeat nor resume anything.
+    Other,
+}
+
+impl Library {
+    /// Whether it repeats each refused call, and resumes each stream.
+    pub const fn repeats(self) -> bool {
+        matches!(self, Self::Go | Self::Repeating)
+    }
+
+    /// Whether it repeats a call sooner after HTTP/2's `REFUSED_STREAM` than after an error.
+    pub const fn prefers_refused_stream(self, kind: Kind) -> bool {
+        match self {
+            // After an error, it opens the stream of renewals again only after 500 ms. Its other
+            // calls may then have brought the turn back to this member, each time.
+            Self::Go => matches!(kind, Kind::Renewals),
+            Self::Java => true,
+            Self::Repeating | Self::Node | Self::Other => false,
+        }
+    }
+}
+
+/// What a client may lose if its streams end without a warning, from the least to the most.
+///
+/// Members send these numbers to gateways.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Price {
+    /// It has no streams, or resumes them.
+    #[default]
+    Nothing = 0,
+    /// An idle watch would resume at a revision that is compacted.
+    IdleWatch = 1,
+    /// Its streams do not resume.
+    Streams = 2,
+    /// It also stops renewing its leases.
+    Leases = 3,
+}
+
+impl Price {
+    /// The price of one stream, which may have begun before the last compaction.
+    pub const fn of(library: Library, kind: Kind, is_older_than_compaction: bool) -> Self {
+        match library {
+            Library::Node => Self::Leases,
+            Library::Other => Self::Streams,
+            _ if kind.is_watch() && is_older_than_compaction => Self::IdleWatch,
+            Library::Go | Library::Repeating | Library::Java => Self::Nothing,
+        }
+    }
+
+    /// A number that a later release adds counts as the highest price.
+    pub(super) const fn from_number(number: u8) -> Self {
+        match number {
+            0 => Self::Nothing,
+            1 => Self::IdleWatch,
+            2 => Self::Streams,
+            _ => Self::Leases,
+        }
+    }
+
+    /// The duration of trouble from which staying costs the client more than this price.
+    pub const fn patience(self, is_waiting_for_answer: bool) -> Duration {
+        match (self, is_waiting_for_answer) {
+            (Self::Nothing, _) | (Self::IdleWatch, true) => SILENCE_MAX,
+            (Self::Streams, true) => WAIT_MAX,
+            (Self::IdleWatch | Self::Streams, false) | (Self::Leases, _) => SHORT_TROUBLE_MAX,
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The libraries of clients, and their ways to the members.
+//!
+//! | Client's number | Way |
+//! |---|---|
+//! | 0, 3, 6, ... | one endpoint for each call |
+//! | 1, 7, ... | a gateway, which tells an unfit member that another one serves |
+//! | 4, 10, ... | another load balancer |
+//! | 2, 5, 8, ... | all endpoints |
+//!
+//! That needs [`Setup::MixedClients`]. Without it, all clients are etcd's for Go, and those without
+//! one endpoint have all.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+
+use quorate_core::redirects::{Library, Redirects};
+use quorate_core::time::{Duration, Time};
+
+use crate::world::plan::Setup;
+
+/// The host of all clients that have a gateway.
+pub(super) const GATEWAY_HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
+
+/// How a client reaches the members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    OneEndpoint,
+    /// Only a new connection leads to another member.
+    Balancer,
+    AllEndpoints,
+}
+
+/// What one client does.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Habits {
+    pub(super) library: Library,
+    pub(super) route: Route,
+    pub(super) host: Option<IpAddr>,
+    /// Whether members learn when it will give a call up.
+    pub(super) tells_deadlines: bool,
+}
+
+impl Habits {
+    pub(super) fn of(client: usize, setup: &[Setup]) -> Self {
+        let route = [Route::OneEndpoint, Route::Balancer, Route::AllEndpoints][client % 3];
+        if !setup.contains(&Setup::MixedClients {}) {
+            let route = if route == Route::Balancer { Route::AllEndpoints } else { route };
+            return Self { library: Library::Go, route, host: None, tells_deadlines: true };
+        }
+        let others = [Library::Other, Library::Java, Library::Node];
+        let library = if client % 5 < 3 { Library::Go } else { others[client / 5 % 3] };
+        let host = (client % 6 == 1).then_some(GATEWAY_HOST);
+        Self { library, route, host, tells_deadlines: client % 4 < 2 }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Connection {
+    number: u64,
+    /// On the member's clock.
+    opened_at: Time,
+    is_told_to_reconnect: bool,
+}
+
+/// The connections of clients to one process.
+#[derive(Debug, Default)]
+pub(super) struct Connections {
+    by_client: BTreeMap<usize, Connection>,
+    opened: u64,
+}
+
+impl Connections {
+    /// Returns the number and the age of the connection on which a call arrives now.
+    pub(super) fn enter(&mut self, now: Time, client: usize) -> (u64, Duration) {
+        if self.number(now, client).is_none() {
+            self.opened += 1;
+            let new =
+                Connection { number: self.opened, opened_at: now, is_told_to_reconnect: false };
+            self.by_client.insert(client, new);
+        }
+        let Connection { number, opened_at, .. } = self.by_client[&client];
+        (number, now.since(opened_at))
+    }
+
+    /// The connection that takes a client's further calls, unless it has had GOAWAY.
+    pub(super) fn number(&self, now: Time, client: usize) -> Option<u64> {
+        let connection = self.by_client.get(&client)?;
+        let is_due = now >= connection.opened_at + Redirects::CONNECTION_AGE_MIN;
+        (!connection.is_told_to_reconnect || !is_due).then_some(connection.number)
+    }
+
+    pub(super) fn ask_to_reconnect(&mut self, client: usize) {
+        self.by_client.entry(client).and_modify(|it| it.is_told_to_reconnect = true);
+    }
+}

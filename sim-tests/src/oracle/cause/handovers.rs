@@ -1,0 +1,114 @@
+//! The target and the rate of handovers, as in `docs/internals/member.md` under "A slow leader".
+//!
+//! | A leader that | Must not |
+//! |---|---|
+//! | chooses its successor | take a silent voter, or one that is behind, if it has heard a better one |
+//! | has handed over for its disk | do that for a slow disk again within [`REST_MIN`] |
+
+use std::collections::BTreeMap;
+
+use quorate_core::ids::{LogIndex, MemberId};
+use quorate_core::member::Note;
+use quorate_core::time::Time;
+use quorate_io_sim::world::observe::{Observation, Sent};
+use quorate_io_sim::world::shell_observation::ShellObservation;
+use quorate_proto::raftpb::MessageType::{MsgAppResp, MsgHeartbeatResp};
+
+use super::Checked;
+use super::table::{Effect, REST_MIN, Span};
+use super::truth::Truth;
+
+/// What a leader has heard from a follower in its term.
+#[derive(Clone, Copy, Debug, Default)]
+struct Follower {
+    heard_at: Time,
+    /// `None` while the leader looks for the end of its log.
+    acknowledged: Option<LogIndex>,
+}
+
+#[derive(Debug, Default)]
+struct Leader {
+    followers: BTreeMap<MemberId, Follower>,
+    /// When this process last handed over for a slow disk.
+    lagged_at: Option<Time>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Handovers(BTreeMap<MemberId, Leader>);
+
+impl Handovers {
+    pub(super) fn follow(&mut self, seen: &Observation) {
+        match seen {
+            Observation::Stopped { member, .. } => _ = self.0.remove(member),
+            Observation::Role { member, .. } | Observation::ConfState { member, .. } => {
+                self.0.entry(*member).or_default().followers.clear();
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn check(
+        &mut self,
+        truth: &Truth,
+        now: Time,
+        seen: &ShellObservation<'_>,
+    ) -> Checked {
+        match *seen {
+            ShellObservation::Took(message) if message.term == truth.term_of(message.to) => {
+                self.follow_message(now, message);
+                Ok(())
+            }
+            ShellObservation::Noted { member, note: Note::LogLags { .. } } => {
+                self.check_rest(truth, now, member)
+            }
+            ShellObservation::Noted {
+                member,
+                note: Note::HandsOver { to, is_chosen: true, .. },
+            } => self.check_successor(truth, now, member, *to),
+            _ => Ok(()),
+        }
+    }
+
+    fn follow_message(&mut self, now: Time, Sent { from, to, kind, index, reject, .. }: Sent) {
+        if !matches!(kind, MsgAppResp | MsgHeartbeatResp) {
+            return;
+        }
+        let follower = self.0.entry(to).or_default().followers.entry(from).or_default();
+        follower.heard_at = now;
+        if kind == MsgAppResp {
+            follower.acknowledged = follower.acknowledged.max(Some(index)).filter(|_| !reject);
+        }
+    }
+
+    fn check_rest(&mut self, truth: &Truth, now: Time, id: MemberId) -> Checked {
+        let before = self.0.entry(id).or_default().lagged_at.replace(now);
+        let Some(rest) = before.map(|then| now.since(then)) else { return Ok(()) };
+        if rest >= truth.timers.shortest(REST_MIN) {
+            return Ok(());
+        }
+        Err(format!("member {id} hands over for its disk again after {} ms", rest.as_millis()))
+    }
+
+    fn check_successor(&self, truth: &Truth, now: Time, id: MemberId, to: MemberId) -> Checked {
+        let (Some(leader), Some(member)) = (self.0.get(&id), truth.members.get(&id)) else {
+            return Ok(());
+        };
+        let Some(chosen) = leader.followers.get(&to) else { return Ok(()) };
+        // A leader that has paused has not seen that time pass.
+        let silent_since = chosen.heard_at.max(truth.at(id, Effect::Candidacy));
+        let is_silent = now.since(silent_since) > truth.timers.longest(Span::Elections(2));
+        let priority = |id| truth.members.get(&id).map(|it| it.priority);
+        let is_better = |(other, follower): &(&MemberId, &Follower)| {
+            let is_ahead =
+                chosen.acknowledged.is_some() && follower.acknowledged > chosen.acknowledged;
+            let is_heard =
+                now.since(follower.heard_at) < truth.timers.shortest(Span::Heartbeats(2));
+            let is_preferred = priority(to).is_none_or(|it| priority(**other) < Some(it));
+            member.voters.contains(other)
+                && follower.heard_at >= chosen.heard_at
+                && (is_silent && is_heard || is_ahead && !is_preferred)
+        };
+        let Some((better, _)) = leader.followers.iter().find(is_better) else { return Ok(()) };
+        Err(format!("member {id} hands over to member {to}, although member {better} is ahead"))
+    }
+}

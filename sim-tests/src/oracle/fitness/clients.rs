@@ -1,0 +1,177 @@
+//! An unfit member moves the clients that can move, in the times of `docs/failover.md`.
+//!
+//! | Client | Rule |
+//! |---|---|
+//! | a call that its client repeats | is admitted only after a refusal, and after it has tried another member if it can |
+//! | such a call with a deadline and one member | is admitted within [`ADMISSION_MAX`] of its first attempt |
+//! | any other call | is not refused, unless the disk is nearly full |
+//! | a watch | stays for [`WATCH_STAY_MIN`]; one that resumes ends by [`WATCH_STAY_MAX`] |
+
+use std::collections::BTreeMap;
+
+use quorate_core::ids::{MemberId, StreamId};
+use quorate_core::member::{Note, Unfit};
+use quorate_core::time::{Duration, Time};
+use quorate_io_sim::world::observe::{CallId, Observation};
+use quorate_io_sim::world::shell_observation::ShellObservation;
+
+use crate::oracle::liveness::Pace;
+
+/// Twice five rounds of attempts, because a new connection begins anew.
+const ADMISSION_MAX: Duration = Duration::from_secs(2);
+/// A member need not recognize an attempt that follows the last one later than this.
+const RETURN_MAX: Duration = Duration::from_millis(100);
+const WATCH_STAY_MIN: Duration = Duration::from_millis(2_500);
+const WATCH_STAY_MAX: Duration = Duration::from_millis(3_200);
+/// The stay of a watch that may not resume.
+const LONG_STAY_MIN: Duration = Duration::from_secs(16);
+
+type Checked = Result<(), String>;
+
+/// The attempts of one call.
+#[derive(Clone, Copy, Debug)]
+struct Attempts {
+    /// The member of the first one, and `None` once the call has tried another.
+    only_member: Option<MemberId>,
+    had_choice: bool,
+    /// The beginning of those that have followed each other quickly.
+    since: Time,
+    last_at: Time,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Clients {
+    pace: Pace,
+    unfit: BTreeMap<MemberId, (Unfit, Time)>,
+    /// The calls whose last attempt was refused, by their first one.
+    refused: BTreeMap<CallId, Attempts>,
+    /// The watches that resume, with their member and the time from which they can have ended.
+    resuming: BTreeMap<StreamId, (MemberId, Time)>,
+}
+
+impl Clients {
+    pub(super) fn new(pace: Pace) -> Self {
+        Self { pace, ..Self::default() }
+    }
+
+    pub(super) fn observe(&mut self, now: Time, seen: &Observation) -> Checked {
+        match seen {
+            Observation::Sent(sent) => return self.check_watches(now, sent.from),
+            Observation::Stopped { member, .. } => {
+                self.unfit.remove(member);
+                self.resuming.retain(|_, (at, _)| at != member);
+            }
+            Observation::Resumed { member } => {
+                self.resuming.values_mut().filter(|it| it.0 == *member).for_each(|it| it.1 = now);
+            }
+            Observation::StreamEnded { stream, .. } => _ = self.resuming.remove(stream),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn observe_shell(&mut self, now: Time, seen: &ShellObservation<'_>) -> Checked {
+        match *seen {
+            ShellObservation::Noted { member, note: Note::Fitness { unfit, .. } } => {
+                let since = self.unfit.remove(&member).map_or(now, |(_, since)| since);
+                self.unfit.extend(unfit.map(|why| (member, (why, since))));
+            }
+            ShellObservation::Screened { member, call, repeats: false, is_admitted, .. } => {
+                let is_disk_full =
+                    self.unfit.get(&member).is_some_and(|it| it.0 == Unfit::DiskFull);
+                if !is_admitted && !is_disk_full {
+                    return Err(format!(
+                        "member {member} refuses call {}, which then fails",
+                        call.0
+                    ));
+                }
+            }
+            ShellObservation::Screened { member, first, has_choice, is_admitted: true, .. } => {
+                return self.check_admission(member, first, has_choice);
+            }
+            ShellObservation::Screened { member, first, has_choice, has_deadline, .. } => {
+                let attempts = self.note_refusal(now, member, first, has_choice);
+                return if has_deadline {
+                    self.check_refusal(now, first, attempts)
+                } else {
+                    Ok(())
+                };
+            }
+            ShellObservation::WatchesAdmitted { member, stream, resumes: true, .. } => {
+                self.resuming.insert(stream, (member, now));
+            }
+            ShellObservation::WatchesSentAway { member, stream, repeats, .. } => {
+                self.resuming.remove(&stream);
+                return self.check_end(now, member, stream, repeats);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn check_admission(&mut self, member: MemberId, first: CallId, has_choice: bool) -> Checked {
+        let before = self.refused.remove(&first);
+        let Some((why, _)) = self.unfit.get(&member) else { return Ok(()) };
+        let Some(Attempts { only_member, had_choice, .. }) = before else {
+            return Err(format!("member {member} keeps the new call {}: {why:?}", first.0));
+        };
+        if only_member == Some(member) && had_choice && has_choice {
+            return Err(format!(
+                "member {member} keeps call {}, which has tried no other",
+                first.0
+            ));
+        }
+        Ok(())
+    }
+
+    fn note_refusal(
+        &mut self,
+        now: Time,
+        at: MemberId,
+        first: CallId,
+        has_choice: bool,
+    ) -> Attempts {
+        let new = Attempts { only_member: Some(at), had_choice: true, since: now, last_at: now };
+        let attempts = self.refused.entry(first).or_insert(new);
+        attempts.only_member.take_if(|member| *member != at);
+        attempts.had_choice &= has_choice;
+        if now.since(std::mem::replace(&mut attempts.last_at, now)) > RETURN_MAX {
+            attempts.since = now;
+        }
+        *attempts
+    }
+
+    fn check_refusal(&self, now: Time, first: CallId, attempts: Attempts) -> Checked {
+        let Some(member) = attempts.only_member else { return Ok(()) };
+        let since = self.unfit.get(&member).map_or(now, |it| it.1).max(attempts.since);
+        if now.since(since) <= self.pace.longest(ADMISSION_MAX) {
+            return Ok(());
+        }
+        let ms = now.since(since).as_millis();
+        Err(format!("member {member} has refused call {} for {ms} ms", first.0))
+    }
+
+    fn check_end(&self, now: Time, member: MemberId, stream: StreamId, repeats: bool) -> Checked {
+        let unfit = self.unfit.get(&member);
+        let is_disk_full = unfit.is_some_and(|it| it.0 == Unfit::DiskFull);
+        let stay_min = if repeats || is_disk_full { WATCH_STAY_MIN } else { LONG_STAY_MIN };
+        let trouble = unfit.map_or(Duration::ZERO, |it| now.since(it.1));
+        if trouble >= self.pace.shortest(stay_min) * 19 / 20 {
+            return Ok(());
+        }
+        let ms = trouble.as_millis();
+        Err(format!("member {member} ends stream {} after trouble of only {ms} ms", stream.0))
+    }
+
+    /// A member that sends a message runs, and has had a turn within an election timeout.
+    fn check_watches(&self, now: Time, member: MemberId) -> Checked {
+        let Some(&(_, unfit_since)) = self.unfit.get(&member) else { return Ok(()) };
+        let stay_max = self.pace.longest(WATCH_STAY_MAX + self.pace.election_timeout);
+        let is_late = |(_, (at, since)): &(&StreamId, &(MemberId, Time))| {
+            *at == member && now.since(unfit_since.max(*since)) > stay_max
+        };
+        let Some((stream, _)) = self.resuming.iter().find(is_late) else { return Ok(()) };
+        let ms = now.since(unfit_since).as_millis();
+        Err(format!("member {member} is unfit for {ms} ms, and keeps stream {}", stream.0))
+    }
+}
