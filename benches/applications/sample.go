@@ -22,6 +22,11 @@ var regressions = []scenario{
 	{goOnQuorate, oneEndpoint, cut, follower, 1500 * time.Millisecond, false},
 	// One increment of Node added 2.
 	{goOnQuorate, gateway, inboundCut, follower, 1500 * time.Millisecond, false},
+	// The gateway's reset ended watches, and Node lost its locks.
+	{goOnQuorate, gateway, frozen, leader, 6 * time.Second, true},
+	{goOnQuorate, gateway, vanished, follower, 3 * time.Second, true},
+	// After its thaw, a member executed the writes in connections that were reset.
+	{goOnQuorate, gateway, frozen, follower, 3 * time.Second, false},
 }
 
 const choiceCount = 5

@@ -24,11 +24,13 @@ use super::reply_memory::PREFIX_BYTES;
 use super::{ServiceContext, unary};
 use crate::driver::CoreHandle;
 use crate::status::{REPEATS, SENT_AWAY};
-use crate::transport::{ConnectionNumber, RefusedStream};
+use crate::transport::{ConnectionNumber, InputEnd, RefusedStream};
 
 static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// The most bytes of a request that are looked at before it is admitted.
 const LOOKED_AT_BYTES_MAX: usize = 16 << 10;
+/// The time in which a connection notices an end that has arrived with the request.
+const END_NOTICED_WITHIN: Duration = Duration::from_millis(10);
 
 fn library_of(headers: &HeaderMap) -> Library {
     let agent = headers.get(USER_AGENT).and_then(|it| it.to_str().ok()).unwrap_or_default();
@@ -85,12 +87,25 @@ impl Caller {
         Attempt { connection, host, library, checks_health, kind, at, timeout }
     }
 
-    /// Returns the call to an unfit member if it is admitted, and otherwise its refusal.
+    /// Whether this call must pass [`screen`](Self::screen).
+    pub(super) fn needs_screening(self, core: &CoreHandle) -> bool {
+        core.fitness().is_unfit() || self.may_have_gone(core)
+    }
+
+    /// While this process was frozen, the caller may have given its write up, and made newer ones.
+    fn may_have_gone(self, core: &CoreHandle) -> bool {
+        self.kind == Kind::Write && core.fitness().was_paused(self.at)
+    }
+
+    /// Returns the call if it is admitted, and otherwise its refusal.
     pub(super) async fn screen(
         self,
         context: &ServiceContext,
         request: Request<Body>,
     ) -> Result<Request<Body>, Response<Body>> {
+        if self.may_have_gone(&context.core) && has_gone().await {
+            return Err(Status::cancelled("context canceled").into_http());
+        }
         let (start, mut request) = match self.kind.is_stream() {
             true => (Bytes::new(), request),
             false => unary::peek(request).await,
@@ -157,6 +172,16 @@ impl Caller {
         tokio::time::sleep(timeout.saturating_sub(core.now().since(self.at))).await;
         Status::deadline_exceeded("context deadline exceeded")
     }
+}
+
+/// Lets the connection read what follows the request. If that ends a call of HTTP/2, this future
+/// is dropped.
+async fn has_gone() -> bool {
+    let input_end = async {
+        let Some(end) = InputEnd::here() else { return pending().await };
+        end.wait().await;
+    };
+    tokio::time::timeout(END_NOTICED_WITHIN, input_end).await.is_ok()
 }
 
 async fn until_sent_away(

@@ -92,9 +92,6 @@ pub use services::Services;
 pub use trace::SlowThresholds;
 pub(crate) use usage::{FIGURES_PATH, UsageService, figures_page};
 
-/// The time in which a connection notices an end of input that has arrived with the request.
-const INPUT_END_WITHIN: Duration = Duration::from_millis(10);
-
 /// Shared by all services.
 #[derive(Clone)]
 pub struct ServiceContext {
@@ -177,13 +174,6 @@ impl ServiceContext {
         request: Request,
     ) -> Result<Response, Status> {
         let who = self.identify(credentials).await;
-        // Input that has ended during a pause is that of a caller that has given up.
-        if let Some(end) = InputEnd::here()
-            && self.core.fitness().was_paused(self.core.now())
-            && tokio::time::timeout(INPUT_END_WITHIN, end.wait()).await.is_ok()
-        {
-            return Err(Status::cancelled("context canceled"));
-        }
         let input_end = async {
             match InputEnd::here() {
                 Some(end) => end.wait().await,

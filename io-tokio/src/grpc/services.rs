@@ -276,7 +276,9 @@ impl Services {
         let visit = visit.map(Box::new);
         let answering = match caller {
             _ if method.is_none() => refused(nowhere(request.uri().path())),
-            Some(caller) if core.fitness().is_unfit() => self.clone().screen(caller, kind, request),
+            Some(caller) if caller.needs_screening(core) => {
+                self.clone().screen(caller, kind, request)
+            }
             Some(_) => self.admit(kind, request),
             None => self.admit_and_report(kind, request),
         };
@@ -305,7 +307,7 @@ impl Services {
         }))
     }
 
-    /// Admits a call to an unfit member, or sends it away.
+    /// Admits a call to a member in trouble, or sends it away.
     fn screen(self, caller: Caller, kind: CallKind, request: Request<Body>) -> Answering {
         Box::pin(async move {
             match caller.screen(&self.0.context, request).await {

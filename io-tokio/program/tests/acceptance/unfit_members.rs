@@ -125,3 +125,26 @@ fn write_is_dropped_however_its_caller_goes() {
     assert_eventually(&0.0, || member.metric(PENDING));
     assert_eq!(api.range_all(true).unwrap().count, 1);
 }
+
+#[test]
+fn frozen_member_drops_the_writes_whose_callers_have_gone_meanwhile() {
+    require_quorate();
+    let cluster = Cluster::start(1);
+    let member = &cluster.members[0];
+    let api = member.api();
+    let lock = format!(r#"{{"name":"bG9jaw==","lease":{}}}"#, api.grant(600).unwrap());
+    let revision = api.put("first", vec![]).unwrap();
+    member.signal(Signal::STOP);
+    Exchange::start(member.client, "POST /v3/kv/put", "", br#"{"key":"dHdv"}"#).leave();
+    Exchange::start(member.client, "POST /v3/lock/lock", "", lock.as_bytes()).leave();
+    let mut put = Request::new(PutRequest { key: "late".into(), ..PutRequest::default() });
+    put.set_timeout(Duration::from_secs(2));
+    api.answer(api.kv().put(put)).unwrap_err();
+    // The client sends its cancellation only while it makes a call.
+    let mut read = Request::new(RangeRequest { key: "late".into(), ..RangeRequest::default() });
+    read.set_timeout(Duration::from_millis(200));
+    api.answer(api.kv().range(read)).unwrap_err();
+    member.signal(Signal::CONT);
+    api.range_all(false).unwrap();
+    assert_eq!(api.put("next", vec![]).unwrap(), revision + 1);
+}
