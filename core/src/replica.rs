@@ -85,6 +85,8 @@ pub struct Replica {
     leader_clock: Option<LeaderClock>,
     has_watchers: bool,
     proposals: Vec<Proposal>,
+    /// They wait until then after a pause of this member.
+    proposes_from: Time,
     /// The deadline of the proposal that comes next.
     next_deadline: Option<(RequestId, Time)>,
     /// Those of `proposals` whose callers have gone.
@@ -160,6 +162,7 @@ impl Replica {
             leader_clock: config.expires_proposals.then(LeaderClock::default),
             has_watchers: false,
             proposals: Vec::new(),
+            proposes_from: Time::ZERO,
             next_deadline: None,
             withdrawn: BTreeSet::new(),
             forwarded: ForwardedProposals::default(),
@@ -251,8 +254,10 @@ impl Replica {
     }
 
     fn handle_peer(&mut self, from: MemberId, message: raftpb::Message) {
+        let term = Term(message.term);
         if self.handle_parted_log(from, &message) || self.handle_lost_data_message(from, &message) {
-            return;
+            // Raft does not get this message, but its sender is not silent.
+            return self.note_heard(from, term);
         }
         if self.node.has_member(from) {
             self.heard.insert(from, self.now);
@@ -262,9 +267,8 @@ impl Replica {
         }
         self.read_hints(from, &message);
         self.note_commit(from, &message);
-        let term = Term(message.term);
         self.step_message(from, message);
-        self.note_stepped(from, term);
+        self.note_heard(from, term);
     }
 
     /// Gives raft a message, which may have waited since its sender was heard.
@@ -521,7 +525,7 @@ impl Machine for Replica {
     type Output = ReplicaOutput;
 
     fn handle(&mut self, now: Time, input: ReplicaInput) {
-        self.now = self.now.max(now);
+        self.advance(now);
         if self.is_halted {
             return;
         }
@@ -531,7 +535,7 @@ impl Machine for Replica {
     }
 
     fn handle_timeout(&mut self, now: Time) {
-        self.now = self.now.max(now);
+        self.advance(now);
         if self.is_halted {
             return;
         }

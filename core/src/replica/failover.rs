@@ -51,8 +51,8 @@ impl Replica {
         }
     }
 
-    /// Notes that raft has taken a message of that member and term.
-    pub(super) fn note_stepped(&mut self, from: MemberId, term: Term) {
+    /// Notes that a message of that member and term has been handled.
+    pub(super) fn note_heard(&mut self, from: MemberId, term: Term) {
         let is_watched = self.may_replace_early(from);
         let Some(failover) = &mut self.failover else { return };
         let role = self.node.role();

@@ -75,7 +75,8 @@ impl Replica {
     fn check_raft_has_inputs(&self) {
         let Self { node, role, .. } = self;
         assert!(
-            self.proposals.is_empty() && self.forwarded.is_empty() || node.is_handing_over(),
+            (self.proposals.is_empty() || self.holds_proposals())
+                && (self.forwarded.is_empty() || node.is_handing_over()),
             "proposals wait without a transfer of leadership: {:?}, {:?}",
             self.proposals,
             self.forwarded

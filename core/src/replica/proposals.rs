@@ -66,7 +66,26 @@ impl ForwardedProposals {
     }
 }
 
+/// Divisor of the election timeout: the shortest pause in which callers may have given up.
+const PAUSE_PART: u32 = 2;
+
 impl Replica {
+    /// Advances the clock, never backwards. The callers of writes from before a pause may have
+    /// repeated them elsewhere, and gone on. So proposals wait for a tick, in which the state can
+    /// withdraw those.
+    pub(super) fn advance(&mut self, now: Time) {
+        self.now = self.now.max(now);
+        let has_paused = self.now.since(self.next_tick) >= self.election_timeout / PAUSE_PART;
+        if has_paused && self.leader_clock.is_some() {
+            self.proposes_from = self.now + self.tick;
+        }
+    }
+
+    /// Whether this member's own proposals must wait.
+    pub(super) fn holds_proposals(&self) -> bool {
+        self.node.is_handing_over() || self.now < self.proposes_from
+    }
+
     /// Proposes everything that waits as one message, unless leadership is being handed over.
     pub(super) fn flush_proposals(&mut self) {
         if self.node.is_handing_over() {
@@ -75,7 +94,7 @@ impl Replica {
         for (from, message) in self.forwarded.take() {
             self.step_message(from, message);
         }
-        if self.proposals.is_empty() {
+        if self.proposals.is_empty() || self.holds_proposals() {
             return;
         }
         // An expired proposal needs no report, because its call times out by itself.

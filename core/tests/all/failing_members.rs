@@ -2,7 +2,7 @@
 
 use quorate_core::auth::AuthInfo;
 use quorate_core::error::Refusal;
-use quorate_core::ids::{MemberId, Token};
+use quorate_core::ids::{MemberId, RequestId, Token};
 use quorate_core::in_memory::Cluster;
 use quorate_core::member::{Note, ReplicaInput, ReplicaOutput, StateInput, ToReplica, Unfit};
 use quorate_core::peer::Message;
@@ -146,6 +146,19 @@ fn abandoned_write_is_not_proposed_after_a_failed_handover() {
     cluster.member(IDS[0]).request(Request::MoveLeader(MoveLeaderRequest { target_id: 3 }));
     cluster.advance(ms(1));
     assert_eq!(check_abandoned(cluster, IDS[0], |_| ()), Refusal::RequestTooManyRequests);
+}
+
+#[test]
+fn write_from_before_a_pause_waits_until_its_caller_can_have_withdrawn_it() {
+    let (mut net, leader) = Net::led(3, |config| config.expires_proposals = true);
+    let follower = leader % 3 + 1;
+    let before = net.member(leader).disk.last();
+    net.member(follower).now += ms(700);
+    net.submit(follower, 1, "abandoned");
+    net.submit(follower, 2, "awaited");
+    net.tell(follower, ToReplica::Withdraw { id: RequestId(1) });
+    net.run(2);
+    assert_eq!(net.member(leader).disk.last(), before.next());
 }
 
 /// Whether a put takes effect that a follower forwards to its leader with this delay.

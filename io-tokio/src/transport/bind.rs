@@ -247,7 +247,7 @@ impl AcceptedConnection {
                 // With Nagle's algorithm, small responses would wait for acknowledgements.
                 let _ = stream.set_nodelay(true);
                 probe_when_silent(&stream);
-                Box::new(TcpStream::from_std(stream)?)
+                Box::new(super::unless_reset::UnlessReset(TcpStream::from_std(stream)?))
             }
             Self::File(stream) => Box::new(UnixStream::from_std(stream)?),
             Self::Elsewhere(wire, _) => wire,

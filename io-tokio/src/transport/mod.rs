@@ -38,6 +38,7 @@ mod refusal_log;
 mod status_text;
 pub(crate) mod tcp;
 mod threads;
+mod unless_reset;
 mod upgrade;
 
 use std::sync::Arc;

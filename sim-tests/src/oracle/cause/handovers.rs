@@ -2,7 +2,7 @@
 //!
 //! | A leader that | Must not |
 //! |---|---|
-//! | chooses its successor | take a silent voter, or one that is behind, if it has heard a better one |
+//! | chooses its successor | take a voter that is silent, or stuck behind, if it has heard a better one |
 //! | has handed over for its disk | do that for a slow disk again within [`REST_MIN`] |
 
 use std::collections::BTreeMap;
@@ -24,6 +24,8 @@ struct Follower {
     heard_at: Time,
     /// `None` while the leader looks for the end of its log.
     acknowledged: Option<LogIndex>,
+    /// Since when it has acknowledged nothing new, although another follower is ahead.
+    stuck_since: Option<Time>,
 }
 
 #[derive(Debug, Default)]
@@ -73,10 +75,17 @@ impl Handovers {
         if !matches!(kind, MsgAppResp | MsgHeartbeatResp) {
             return;
         }
-        let follower = self.0.entry(to).or_default().followers.entry(from).or_default();
+        let followers = &mut self.0.entry(to).or_default().followers;
+        let follower = followers.entry(from).or_default();
         follower.heard_at = now;
-        if kind == MsgAppResp {
-            follower.acknowledged = follower.acknowledged.max(Some(index)).filter(|_| !reject);
+        if kind != MsgAppResp || !reject && Some(index) <= follower.acknowledged {
+            return;
+        }
+        (follower.acknowledged, follower.stuck_since) = ((!reject).then_some(index), None);
+        for other in
+            followers.values_mut().filter(|it| it.acknowledged.is_some_and(|at| at < index))
+        {
+            other.stuck_since = other.stuck_since.or((!reject).then_some(now));
         }
     }
 
@@ -95,20 +104,19 @@ impl Handovers {
         };
         let Some(chosen) = leader.followers.get(&to) else { return Ok(()) };
         // A leader that has paused has not seen that time pass.
-        let silent_since = chosen.heard_at.max(truth.at(id, Effect::Candidacy));
-        let is_silent = now.since(silent_since) > truth.timers.longest(Span::Elections(2));
-        let priority = |id| truth.members.get(&id).map(|it| it.priority);
+        let lasts = |since: Time| {
+            let since = since.max(truth.at(id, Effect::Candidacy));
+            now.since(since) > truth.timers.longest(Span::Elections(2))
+        };
+        let (is_silent, is_stuck) = (lasts(chosen.heard_at), chosen.stuck_since.is_some_and(lasts));
         let is_better = |(other, follower): &(&MemberId, &Follower)| {
-            let is_ahead =
-                chosen.acknowledged.is_some() && follower.acknowledged > chosen.acknowledged;
             let is_heard =
                 now.since(follower.heard_at) < truth.timers.shortest(Span::Heartbeats(2));
-            let is_preferred = priority(to).is_none_or(|it| priority(**other) < Some(it));
-            member.voters.contains(other)
-                && follower.heard_at >= chosen.heard_at
-                && (is_silent && is_heard || is_ahead && !is_preferred)
+            let is_ahead =
+                follower.heard_at >= chosen.heard_at && follower.acknowledged > chosen.acknowledged;
+            member.voters.contains(other) && (is_silent && is_heard || is_stuck && is_ahead)
         };
         let Some((better, _)) = leader.followers.iter().find(is_better) else { return Ok(()) };
-        Err(format!("member {id} hands over to member {to}, although member {better} is ahead"))
+        Err(format!("member {id} hands over to member {to}, although member {better} is fitter"))
     }
 }

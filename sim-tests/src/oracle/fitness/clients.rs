@@ -43,7 +43,7 @@ struct Attempts {
 pub(super) struct Clients {
     pace: Pace,
     unfit: BTreeMap<MemberId, (Unfit, Time)>,
-    /// The calls whose last attempt was refused, by their first one.
+    /// The calls that were ever refused, by their first attempt.
     refused: BTreeMap<CallId, Attempts>,
     /// The watches that resume, with their member and the time from which they can have ended.
     resuming: BTreeMap<StreamId, (MemberId, Time)>,
@@ -109,8 +109,8 @@ impl Clients {
         Ok(())
     }
 
-    fn check_admission(&mut self, member: MemberId, first: CallId, has_choice: bool) -> Checked {
-        let before = self.refused.remove(&first);
+    fn check_admission(&self, member: MemberId, first: CallId, has_choice: bool) -> Checked {
+        let before = self.refused.get(&first).copied();
         let Some((why, _)) = self.unfit.get(&member) else { return Ok(()) };
         let Some(Attempts { only_member, had_choice, .. }) = before else {
             return Err(format!("member {member} keeps the new call {}: {why:?}", first.0));
