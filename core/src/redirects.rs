@@ -331,7 +331,8 @@ impl Redirects {
         let Some(since) = self.unfit_since(kind).filter(|_| kind.is_stream()) else { return false };
         let price = Price::of(library, kind, false).max(Price::Streams);
         let is_waiting_for_answer = kind == Kind::Renewals;
-        self.has_better_member(now, attempt) && now >= since + price.patience(is_waiting_for_answer)
+        self.has_better_member(now, attempt)
+            && now >= since + price.trouble_max(is_waiting_for_answer)
     }
 
     /// Whether a stream may end whose client only resumes it. Such a client waits ever longer

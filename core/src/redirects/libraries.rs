@@ -82,7 +82,7 @@ impl Price {
     }
 
     /// The duration of trouble from which staying costs the client more than this price.
-    pub const fn patience(self, is_waiting_for_answer: bool) -> Duration {
+    pub const fn trouble_max(self, is_waiting_for_answer: bool) -> Duration {
         match (self, is_waiting_for_answer) {
             (Self::Nothing, _) | (Self::IdleWatch, true) => SILENCE_MAX,
             (Self::Streams, true) => WAIT_MAX,

@@ -192,15 +192,15 @@ fn stream_that_may_not_resume_ends_late_and_only_behind_a_gateway() {
 
 #[test]
 fn gateway_waits_longer_for_a_silent_member_the_more_a_reset_costs() {
-    let patience = |library, kind, is_older_than_compaction| {
+    let trouble_max = |library, kind, is_older_than_compaction| {
         let price = Price::of(library, kind, is_older_than_compaction);
-        [true, false].map(|is_waiting| price.patience(is_waiting).as_millis())
+        [true, false].map(|is_waiting| price.trouble_max(is_waiting).as_millis())
     };
-    assert_eq!(patience(Library::Go, Kind::Watch, false), [1_700, 1_700]);
-    assert_eq!(patience(Library::Go, Kind::Renewals, true), [1_700, 1_700]);
-    assert_eq!(patience(Library::Java, Kind::WatchWithLogin, true), [1_700, 16_000]);
-    assert_eq!(patience(Library::Other, Kind::Watch, false), [4_500, 16_000]);
-    assert_eq!(patience(Library::Node, Kind::Renewals, false), [16_000, 16_000]);
+    assert_eq!(trouble_max(Library::Go, Kind::Watch, false), [1_700, 1_700]);
+    assert_eq!(trouble_max(Library::Go, Kind::Renewals, true), [1_700, 1_700]);
+    assert_eq!(trouble_max(Library::Java, Kind::WatchWithLogin, true), [1_700, 16_000]);
+    assert_eq!(trouble_max(Library::Other, Kind::Watch, false), [4_500, 16_000]);
+    assert_eq!(trouble_max(Library::Node, Kind::Renewals, false), [16_000, 16_000]);
 }
 
 #[test]

@@ -152,13 +152,13 @@ fn abandoned_write_is_not_proposed_after_a_failed_handover() {
 fn write_from_before_a_pause_waits_until_its_caller_can_have_withdrawn_it() {
     let (mut net, leader) = Net::led(3, |config| config.expires_proposals = true);
     let follower = leader % 3 + 1;
-    let before = net.member(leader).disk.last();
+    let before = net.member(leader).durable.last();
     net.member(follower).now += ms(700);
     net.submit(follower, 1, "abandoned");
     net.submit(follower, 2, "awaited");
     net.tell(follower, ToReplica::Withdraw { id: RequestId(1) });
     net.run(2);
-    assert_eq!(net.member(leader).disk.last(), before.next());
+    assert_eq!(net.member(leader).durable.last(), before.next());
 }
 
 /// Whether a put takes effect that a follower forwards to its leader with this delay.

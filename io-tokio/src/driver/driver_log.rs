@@ -124,6 +124,10 @@ fn explain_misbehaviour(how: Misbehaviour) -> &'static str {
     }
 }
 
+fn log_expired(from: MemberId) {
+    debug!("remote-peer-id" = %from, "dropped writes that arrived too late");
+}
+
 fn log_stall(number: u64) {
     warn!(
         number,
@@ -442,9 +446,7 @@ impl Observer for DriverLog {
             }
             Note::FalseAlarm { leader, tolerance } => self.log_false_alarm(*leader, *tolerance),
             Note::Fitness { unfit, .. } => self.log_fitness(*unfit),
-            Note::ProposalsExpired { from, .. } => {
-                debug!("remote-peer-id" = %from, "dropped writes that arrived too late");
-            }
+            Note::ProposalsExpired { from, .. } => log_expired(*from),
             Note::HandsOver { to, .. } => debug!(%to, "handing leadership over"),
             Note::LogStalled { number } => log_stall(*number),
             Note::LogLags { by } => log_lag(*by),

@@ -246,7 +246,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         screen.connections.number(self.nodes[node].clock.local(self.now()), client)
     }
 
-    /// After a turn, a member decides on the calls that it holds, and on those that it has admitted.
+    /// After a turn, a member decides on the calls that it holds or has admitted.
     pub(in crate::world) fn review_clients(&mut self, node: usize) {
         let Some(screen) = self.clients.screens.get(&node) else { return };
         let (is_unfit, clock) = (screen.is_unfit(), self.nodes[node].clock.local(self.now()));

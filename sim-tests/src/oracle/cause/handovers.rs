@@ -1,9 +1,8 @@
 //! The target and the rate of handovers, as in `docs/internals/member.md` under "A slow leader".
 //!
-//! | A leader that | Must not |
-//! |---|---|
-//! | chooses its successor | take a voter that is silent, or stuck behind, if it has heard a better one |
-//! | has handed over for its disk | do that for a slow disk again within [`REST_MIN`] |
+//! - A leader that chooses its successor takes no voter that is silent, or stuck behind, if it
+//!   hears a better one.
+//! - Two of its handovers for a slow disk are at least [`REST_MIN`] apart.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,11 @@
 //! An unfit member moves the clients that can move, in the times of `docs/failover.md`.
 //!
-//! | Client | Rule |
-//! |---|---|
-//! | a call that its client repeats | is admitted only after a refusal, and after it has tried another member if it can |
-//! | such a call with a deadline and one member | is admitted within [`ADMISSION_MAX`] of its first attempt |
-//! | any other call | is not refused, unless the disk is nearly full |
-//! | a watch | stays for [`WATCH_STAY_MIN`]; one that resumes ends by [`WATCH_STAY_MAX`] |
+//! - A call that its client repeats is admitted only after a refusal, and after it has tried
+//!   another member if it can.
+//! - If it has a deadline and no other member, it is admitted within [`ADMISSION_MAX`] of its first
+//!   attempt.
+//! - Any other call is not refused, unless the disk is nearly full.
+//! - A watch stays for [`WATCH_STAY_MIN`]. One that resumes ends by [`WATCH_STAY_MAX`].
 
 use std::collections::BTreeMap;
 

@@ -38,7 +38,7 @@ impl Silence {
     fn ends(&self, port: u16, idle_for: Duration) -> bool {
         // The member may have fallen silent up to two ticks before the probes count it.
         let is_waiting_for_answer = idle_for <= self.duration + 2 * TICK;
-        self.duration >= self.told.price_at(port).patience(is_waiting_for_answer)
+        self.duration >= self.told.price_at(port).trouble_max(is_waiting_for_answer)
     }
 }
 

@@ -1,8 +1,8 @@
 //! Probes the endpoints, and selects the member for each connection.
 //!
 //! Among the members that are doing best, those with the lowest priority number take turns. If some
-//! have weights, they are selected at random by weight, and those without weight rarely. If no member
-//! serves, those with the newest data come first, because they can still answer serializable reads.
+//! have weights, they are selected at random by weight, and those without weight rarely. If no
+//! member serves, those with the newest data come first: they still answer serializable reads.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
