@@ -50,6 +50,8 @@ type library struct {
 	open func(context.Context) (application, error)
 	// Whether the library by itself repeats a write after a broken connection.
 	repeatsWrites bool
+	// Whether it renews all leases in one stream, which may be at another member than its calls.
+	sharesRenewals bool
 }
 
 func (s *story) startLibraries(abort func(error)) ([]library, error) {
@@ -64,7 +66,7 @@ func (s *story) startLibraries(abort func(error)) ([]library, error) {
 		command *exec.Cmd
 	}{
 		{library{name: "Node", repeatsWrites: true}, node},
-		{library{name: "jetcd"}, java},
+		{library{name: "jetcd", sharesRenewals: true}, java},
 		{library{name: "Python"}, exec.Command(*pythonPath, "-c", pythonApplication)},
 	} {
 		endpoints := strings.Join(s.endpoints(), ",")

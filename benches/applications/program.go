@@ -100,6 +100,11 @@ func (p programClient) lock(ctx context.Context, name string) error {
 	return errorOf(p.call(ctx, "lock", name))
 }
 
+// Only a library that `sharesRenewals` has this method.
+func openRenewals(a application, ctx context.Context, _ string) (uint64, error) {
+	return parseMember(a.(programClient).call(ctx, "open_renewals"))
+}
+
 func (p programClient) unlock(ctx context.Context, name string) error {
 	return errorOf(p.call(ctx, "unlock", name))
 }

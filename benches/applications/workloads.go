@@ -64,10 +64,16 @@ func (w *worker) connectWith(
 	ctx context.Context, firstCall func(application, context.Context, string) (uint64, error),
 ) error {
 	var callErr error
+	clients := 0
 	err := openOn(ctx, w.victim, func(ctx context.Context) (member uint64, err error) {
 		if w.app, err = w.library.open(ctx); err != nil {
 			return 0, err
 		}
+		// jetcd takes turns, but may always begin with the member whose connection is ready first.
+		for range clients % len(w.voters) {
+			_, _ = w.app.get(ctx, w.key)
+		}
+		clients++
 		// A member of etcd refuses a watch if it has not yet applied the client's login.
 		if member, callErr = firstCall(w.app, ctx, w.key); callErr != nil {
 			return 0, sleep(ctx, retryPause)
@@ -236,6 +242,13 @@ func (c *counter) checkValue(value int) (problem string, isRepeat bool) {
 type locks struct {
 	worker
 	isRetaken bool
+}
+
+func (l *locks) connect(ctx context.Context) error {
+	if l.library.sharesRenewals {
+		return l.connectWith(ctx, openRenewals)
+	}
+	return l.worker.connect(ctx)
 }
 
 func (l *locks) prepare(ctx context.Context) (err error) {

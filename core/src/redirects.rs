@@ -20,6 +20,7 @@
 
 mod gateway_report;
 mod libraries;
+mod required_leader;
 
 use alloc::collections::BTreeMap;
 use core::net::IpAddr;
@@ -27,6 +28,7 @@ use core::net::IpAddr;
 pub use gateway_report::GatewayReport;
 use libraries::SHORT_TROUBLE_MAX;
 pub use libraries::{Library, Price};
+pub use required_leader::LeaderNeed;
 
 use crate::ids::LogIndex;
 use crate::member::Unfit;
@@ -342,8 +344,9 @@ impl Redirects {
     }
 
     /// Whether an admitted stream begins although it requires a leader. It may resume one that
-    /// etcd would have kept for the time `leaderless_max`.
-    pub fn waives_leader(&self, attempt: Attempt, leaderless_max: Duration) -> bool {
+    /// etcd would still have kept.
+    pub fn waives_leader(&self, attempt: Attempt, election_timeout: Duration) -> bool {
+        let leaderless_max = LeaderNeed::Entries.checks_max() * election_timeout;
         let since = self.unfit_since(attempt.kind);
         let may_resume = attempt.kind.is_stream() && self.sends_away(attempt.at, attempt);
         may_resume && since.is_some_and(|since| attempt.at < since + leaderless_max)

@@ -22,6 +22,7 @@ import java.util.function.Consumer;
 
 final class Application {
   private static final long LOCK_TTL_SECONDS = 5;
+  private static final long UNUSED_TTL_SECONDS = 600;
   private static final long THINK_MILLISECONDS = 300;
 
   private final Client client;
@@ -62,6 +63,7 @@ final class Application {
         case "get" -> member = client.getKVClient().get(key).get().getHeader().getMemberId();
         case "put" -> client.getKVClient().put(key, bytes(words[4])).get();
         case "increment" -> increment(key);
+        case "open_renewals" -> member = openRenewals();
         case "lock" -> lock(key);
         case "unlock" -> client.getLockClient().unlock(lockKeys.get(key)).get();
         case "watch" -> member = watch(key);
@@ -91,6 +93,15 @@ final class Application {
         return;
       }
     }
+  }
+
+  // The locks' lease then joins this stream.
+  private long openRenewals() throws Exception {
+    var member = new CompletableFuture<Long>();
+    long unused = client.getLeaseClient().grant(UNUSED_TTL_SECONDS).get().getID();
+    client.getLeaseClient().keepAlive(
+        unused, Observers.observer(renewal -> member.complete(renewal.getHeader().getMemberId())));
+    return member.get();
   }
 
   private void lock(ByteSequence name) throws Exception {

@@ -205,8 +205,8 @@ fn gateway_waits_longer_for_a_silent_member_the_more_a_reset_costs() {
 
 #[test]
 fn streams_need_no_leader_while_etcd_would_have_kept_them() {
-    let (redirects, kept) = (unfit(Unfit::CutOff), Duration::from_secs(3));
-    let waives = |ms| KINDS.map(|kind| redirects.waives_leader(attempt(kind, ms, None), kept));
+    let (redirects, timeout) = (unfit(Unfit::CutOff), Duration::from_millis(600));
+    let waives = |ms| KINDS.map(|kind| redirects.waives_leader(attempt(kind, ms, None), timeout));
     assert_eq!((waives(3_999), waives(4_000)), ([false, false, true, true], [false; 4]));
 }
 

@@ -19,7 +19,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::credentials::{Deadline, has_token};
-use super::preconditions::{CLIENT_API_VERSION, HAS_LEADER, LEADERLESS_CHECKS_MAX};
+use super::preconditions::{CLIENT_API_VERSION, HAS_LEADER};
 use super::reply_memory::PREFIX_BYTES;
 use super::{ServiceContext, unary};
 use crate::driver::CoreHandle;
@@ -134,8 +134,7 @@ impl Caller {
         {
             return Err(self.refusal());
         }
-        let leaderless_max = LEADERLESS_CHECKS_MAX * context.limits.election_timeout;
-        if fitness.redirects.lock().waives_leader(attempt, leaderless_max) {
+        if fitness.redirects.lock().waives_leader(attempt, context.limits.election_timeout) {
             request.headers_mut().remove(&HAS_LEADER);
         }
         Ok(request)

@@ -5,15 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::HeaderName;
 use quorate_core::error::Refusal;
 use quorate_core::member::{Call, Facts};
+use quorate_core::redirects::LeaderNeed;
 use tonic::Status;
 
 use super::ServiceContext;
 use crate::metrics::CallKind;
 use crate::status::status;
-
-/// A stream that requires a leader ends after so many checks in a row without one. etcd makes
-/// three, but its members keep a silent leader for up to two election timeouts longer.
-pub(super) const LEADERLESS_CHECKS_MAX: u32 = 5;
 
 /// The API version that a client speaks.
 pub(super) static CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
@@ -56,7 +53,7 @@ impl Preconditions {
         let version = str::from_utf8(version.unwrap_or(b"unknown"))
             .map_err(|_| Refusal::InvalidClientApiVersion)?;
         context.metrics.clients.count(version, kind == CallKind::Unary);
-        if requires_leader(headers) && !has_leader(facts, renews(request)) {
+        if requires_leader(headers) && !leader_need(request).is_met(facts) {
             return Err(Refusal::NoLeader);
         }
         Ok(())
@@ -83,26 +80,19 @@ pub(super) fn requires_leader(headers: &http::HeaderMap) -> bool {
     headers.get(&HAS_LEADER).is_some_and(|value| value == "true")
 }
 
-/// Whether this call renews leases.
-pub(super) fn renews<B>(request: &http::Request<B>) -> bool {
-    request.uri().path() == "/etcdserverpb.Lease/LeaseKeepAlive"
-}
-
-/// The leader also answers the renewals of a member that gets no entries. The clients for Go and
-/// Java require a leader for them, and would lose their leases.
-fn has_leader(facts: &Facts, renews: bool) -> bool {
-    if renews {
-        return facts.role.leader.is_some() || facts.is_electing;
+pub(super) fn leader_need<B>(request: &http::Request<B>) -> LeaderNeed {
+    match request.uri().path() {
+        "/etcdserverpb.Lease/LeaseKeepAlive" => LeaderNeed::Renewals,
+        _ => LeaderNeed::Entries,
     }
-    facts.hears_leader()
 }
 
 /// Resolves when the member has been without a leader for several checks.
-pub(super) async fn leader_lost(context: ServiceContext, renews: bool) -> Status {
+pub(super) async fn leader_lost(context: ServiceContext, need: LeaderNeed) -> Status {
     let mut checks = 0;
-    while checks < LEADERLESS_CHECKS_MAX {
+    while checks < need.checks_max() {
         tokio::time::sleep(context.limits.election_timeout).await;
-        let is_led = context.core.with_facts(|facts| has_leader(facts, renews));
+        let is_led = context.core.with_facts(|facts| need.is_met(facts));
         checks = if is_led { 0 } else { checks + 1 };
     }
     status(Refusal::NoLeader)

@@ -41,7 +41,7 @@ use super::backup::BackupService;
 use super::callers::Caller;
 use super::gateways::{FollowedStream, Gateways};
 use super::partial_messages::{Arrival, Arriving};
-use super::preconditions::{Preconditions, leader_lost, renews, requires_leader};
+use super::preconditions::{Preconditions, leader_lost, leader_need, requires_leader};
 use super::unary::PeekedBody;
 use super::visit::Visit;
 use super::{AsBytes, Credentials, ServiceContext, UsageService, reply_memory, unary};
@@ -269,7 +269,7 @@ impl Services {
         let caller = Caller::of(core, &request);
         caller.inspect(|caller| caller.annotate(core, &mut request));
         let ending = wants_leader
-            .then(|| Box::pin(leader_lost(inner.context.clone(), renews(&request))) as Ending);
+            .then(|| Box::pin(leader_lost(inner.context.clone(), leader_need(&request))) as Ending);
         let name = method.map(|method| METHODS[method].name).filter(|it| !has_own_visit(it));
         let visit =
             name.map(|it| inner.context.arrive(it, request.headers(), request.extensions()));
