@@ -16,11 +16,12 @@
 //! Invariants
 //! - A refused call has had no effect.
 //! - A write under way never ends early, because it could still take effect.
-//! - etcd's client does not use up its 100 attempts before a call would have timed out in etcd.
+//! - etcd's client does not use up its 100 attempts in short trouble.
 
 mod gateway_report;
 mod libraries;
 mod required_leader;
+mod resume_points;
 
 use alloc::collections::BTreeMap;
 use core::net::IpAddr;
@@ -29,6 +30,7 @@ pub use gateway_report::GatewayReport;
 use libraries::SHORT_TROUBLE_MAX;
 pub use libraries::{Library, Price};
 pub use required_leader::LeaderNeed;
+pub use resume_points::ResumePoints;
 
 use crate::ids::LogIndex;
 use crate::member::Unfit;
@@ -50,9 +52,10 @@ const RENEWALS_STAY: Duration = Duration::from_secs(3);
 const ABSENCE: Duration = Duration::from_millis(600);
 /// A member that has applied no entry for this time would not answer an admitted call.
 const STALL: Duration = Duration::from_secs(5);
-/// The [holds](Redirects::hold) of a login, and of other calls.
+/// The [holds](Redirects::hold) of a login, and of other calls. A client with several endpoints may
+/// be held at only one of them, and uses up its attempts at the others.
 const LOGIN_HOLD: Duration = Duration::from_secs(3);
-const CALL_HOLD: Duration = Duration::from_millis(100);
+const CALL_HOLD: Duration = Duration::from_millis(1_200);
 /// The longest wait of a health check. Members have replaced their broken connections by then.
 const HEALTH_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Time between two removals of old calls.
@@ -331,7 +334,7 @@ impl Redirects {
     fn ends_for_gateway(&self, now: Time, attempt: Attempt) -> bool {
         let Attempt { library, kind, .. } = attempt;
         let Some(since) = self.unfit_since(kind).filter(|_| kind.is_stream()) else { return false };
-        let price = Price::of(library, kind, false).max(Price::Streams);
+        let price = Price::of(library, false).max(Price::Streams);
         let is_waiting_for_answer = kind == Kind::Renewals;
         self.has_better_member(now, attempt)
             && now >= since + price.trouble_max(is_waiting_for_answer)

@@ -284,6 +284,7 @@ impl Replica {
         if is_proposal && !self.drop_expired(from, &mut message) {
             return;
         }
+        self.node.drop_unproven_commit(&mut message);
         let may_campaign = self.may_campaign();
         let is_awaited = self.read_quorum.awaits(&message);
         match self.node.handle_message(from, message, may_campaign) {

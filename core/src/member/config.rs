@@ -218,6 +218,13 @@ impl Config {
         Duration::from_secs(5) + 2 * self.election_timeout
     }
 
+    /// The time after which a proposal fails. If proposals [expire](Self::expires_proposals), the
+    /// leader takes one only in the first seven eighths of that time, which are a request's timeout.
+    pub fn write_timeout(&self) -> Duration {
+        let timeout = self.request_timeout();
+        if self.expires_proposals { timeout * 8 / 7 } else { timeout }
+    }
+
     /// The shortest lease granted, in seconds: one and a half election timeouts, rounded up.
     pub fn lease_ttl_min(&self) -> i64 {
         let least = (self.election_timeout.as_millis() * 3).div_ceil(2_000);

@@ -65,10 +65,10 @@ mod tests {
 
     #[test]
     fn connection_has_the_price_of_its_dearest_stream() {
-        let streams = [(7, Price::Streams), (7, Price::IdleWatch), (8, Price::Nothing)];
-        let bytes = GatewayReport::new(258, streams.into_iter().chain([(256, Price::Leases)]));
-        assert_eq!(bytes.encode(), [0, 0, 0, 0, 0, 0, 1, 2, 0, 7, 2, 1, 0, 3]);
-        assert_eq!(GatewayReport::parse(&bytes.encode()), Some(bytes));
+        let streams = [(7, Price::Leases), (7, Price::Streams), (8, Price::Nothing)];
+        let report = GatewayReport::new(258, streams.into_iter().chain([(256, Price::Streams)]));
+        assert_eq!(report.encode(), [0, 0, 0, 0, 0, 0, 1, 2, 0, 7, 2, 1, 0, 1]);
+        assert_eq!(GatewayReport::parse(&report.encode()), Some(report));
     }
 
     #[test]

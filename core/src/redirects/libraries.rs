@@ -52,21 +52,19 @@ pub enum Price {
     /// It has no streams, or resumes them.
     #[default]
     Nothing = 0,
-    /// An idle watch would resume at a revision that is compacted.
-    IdleWatch = 1,
-    /// Its streams do not resume.
-    Streams = 2,
+    /// Its streams do not resume, or an idle watch would resume behind a compaction.
+    Streams = 1,
     /// It also stops renewing its leases.
-    Leases = 3,
+    Leases = 2,
 }
 
 impl Price {
-    /// The price of one stream, which may have begun before the last compaction.
-    pub const fn of(library: Library, kind: Kind, is_older_than_compaction: bool) -> Self {
+    /// The price of one stream, which may have a watch that is behind a compaction.
+    pub const fn of(library: Library, is_behind_compaction: bool) -> Self {
         match library {
             Library::Node => Self::Leases,
             Library::Other => Self::Streams,
-            _ if kind.is_watch() && is_older_than_compaction => Self::IdleWatch,
+            _ if is_behind_compaction => Self::Streams,
             Library::Go | Library::Repeating | Library::Java => Self::Nothing,
         }
     }
@@ -75,8 +73,7 @@ impl Price {
     pub(super) const fn from_number(number: u8) -> Self {
         match number {
             0 => Self::Nothing,
-            1 => Self::IdleWatch,
-            2 => Self::Streams,
+            1 => Self::Streams,
             _ => Self::Leases,
         }
     }
@@ -84,9 +81,9 @@ impl Price {
     /// The duration of trouble from which staying costs the client more than this price.
     pub const fn trouble_max(self, is_waiting_for_answer: bool) -> Duration {
         match (self, is_waiting_for_answer) {
-            (Self::Nothing, _) | (Self::IdleWatch, true) => SILENCE_MAX,
+            (Self::Nothing, _) => SILENCE_MAX,
             (Self::Streams, true) => WAIT_MAX,
-            (Self::IdleWatch | Self::Streams, false) | (Self::Leases, _) => SHORT_TROUBLE_MAX,
+            (Self::Streams, false) | (Self::Leases, _) => SHORT_TROUBLE_MAX,
         }
     }
 }

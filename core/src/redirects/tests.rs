@@ -1,4 +1,5 @@
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 
 use super::*;
 
@@ -114,11 +115,14 @@ fn call_without_a_timeout_is_held_unless_its_member_still_applies() {
     };
     redirects.handle_applied(at(FAULT), LogIndex(7));
     let holds = KINDS.map(|kind| hold(&redirects, kind, FAULT, None));
-    assert_eq!(holds, [Some(100), Some(100), None, None]);
+    assert_eq!(holds, [Some(1_200), Some(1_200), None, None]);
     assert_eq!(hold(&redirects, Kind::Login, FAULT, None), Some(3_000));
     assert_eq!(hold(&redirects, Kind::Write, FAULT, Some(5_000)), None);
     redirects.handle_applied(at(2_000), LogIndex(8));
-    assert_eq!([6_999, 7_000].map(|ms| hold(&redirects, Kind::Write, ms, None)), [None, Some(100)]);
+    assert_eq!(
+        [6_999, 7_000].map(|ms| hold(&redirects, Kind::Write, ms, None)),
+        [None, Some(1_200)]
+    );
 }
 
 #[test]
@@ -192,15 +196,33 @@ fn stream_that_may_not_resume_ends_late_and_only_behind_a_gateway() {
 
 #[test]
 fn gateway_waits_longer_for_a_silent_member_the_more_a_reset_costs() {
-    let trouble_max = |library, kind, is_older_than_compaction| {
-        let price = Price::of(library, kind, is_older_than_compaction);
+    let trouble_max = |library, is_behind_compaction| {
+        let price = Price::of(library, is_behind_compaction);
         [true, false].map(|is_waiting| price.trouble_max(is_waiting).as_millis())
     };
-    assert_eq!(trouble_max(Library::Go, Kind::Watch, false), [1_700, 1_700]);
-    assert_eq!(trouble_max(Library::Go, Kind::Renewals, true), [1_700, 1_700]);
-    assert_eq!(trouble_max(Library::Java, Kind::WatchWithLogin, true), [1_700, 16_000]);
-    assert_eq!(trouble_max(Library::Other, Kind::Watch, false), [4_500, 16_000]);
-    assert_eq!(trouble_max(Library::Node, Kind::Renewals, false), [16_000, 16_000]);
+    assert_eq!(trouble_max(Library::Go, false), [1_700, 1_700]);
+    assert_eq!(trouble_max(Library::Java, true), [4_500, 16_000]);
+    assert_eq!(trouble_max(Library::Other, false), [4_500, 16_000]);
+    assert_eq!(trouble_max(Library::Node, false), [16_000, 16_000]);
+}
+
+#[test]
+fn attempts_of_a_call_without_a_deadline_outlast_short_trouble_of_all_members() {
+    for (count, kind) in [1, 3, 5].into_iter().flat_map(|it| [(it, Kind::Read), (it, Kind::Login)])
+    {
+        let mut members = Vec::from_iter((0..count).map(|_| unfit(Unfit::CutOff)));
+        let mut ms = FAULT;
+        for number in 0..100 {
+            let (member, attempt) = (&mut members[number % count], attempt(kind, ms, None));
+            member.handle_applied(at(FAULT), LogIndex(7));
+            let is_admitted = member.handle_attempt(attempt, 7) == Verdict::Admit;
+            let hold = member.hold(attempt).filter(|_| is_admitted).unwrap_or_default();
+            // etcd's client pauses only when it has tried a majority.
+            let pause = if number % (count / 2 + 1) == 0 { 25 } else { 1 };
+            ms += hold.as_millis() as u64 + pause;
+        }
+        assert!(at(ms) >= at(FAULT) + SHORT_TROUBLE_MAX, "{count} endpoints: {ms} ms");
+    }
 }
 
 #[test]

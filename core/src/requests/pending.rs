@@ -125,7 +125,7 @@ impl Pending {
                 .tight_limits
                 .bound(TightLimit::PendingBytes, PENDING_BYTES_MAX as usize)
                 as u64,
-            timeout: config.request_timeout(),
+            timeout: config.write_timeout(),
             prefix: config.member.get() << REQUEST_SUFFIX_BITS,
             // Two members may have one prefix, and start in the same millisecond. The rest of their
             // IDs keeps them from taking each other's entries for their own.

@@ -181,7 +181,7 @@ fn late_put_takes_effect(delay_ms: u64, deadline_ms: Option<u64>, leader_knows: 
 
 #[test]
 fn forwarded_write_expires_before_its_call_fails() {
-    assert_eq!([6_000, 7_000].map(|ms| late_put_takes_effect(ms, None, true)), [true, false]);
+    assert_eq!([6_900, 8_000].map(|ms| late_put_takes_effect(ms, None, true)), [true, false]);
     assert_eq!([800, 1_000].map(|ms| late_put_takes_effect(ms, Some(1_000), true)), [true, false]);
-    assert!(late_put_takes_effect(7_000, None, false), "an older leader takes it, as etcd does");
+    assert!(late_put_takes_effect(8_000, None, false), "an older leader takes it, as etcd does");
 }

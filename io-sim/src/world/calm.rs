@@ -156,7 +156,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         match self.calm.stage {
             Stage::Waiting => {
                 let since = self.calm.disturbed_at.max(self.etcd.forgotten_at());
-                now < since.saturating_add(self.longest(config.request_timeout()))
+                now < since.saturating_add(self.longest(config.write_timeout()))
                     && self.is_leader_steady()
             }
             Stage::Moving | Stage::Calling(_) => true,

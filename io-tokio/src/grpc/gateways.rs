@@ -12,9 +12,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use http::HeaderMap;
+use http::{Extensions, HeaderMap};
 use quorate_core::ids::Revision;
-use quorate_core::redirects::{GatewayReport, Kind, Library, Price};
+use quorate_core::redirects::{GatewayReport, Library, Price, ResumePoints};
+use quorate_proto::etcdserverpb::WatchResponse;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::callers::Caller;
@@ -32,9 +33,17 @@ type Key = (IpAddr, u64);
 struct Stream {
     port: u16,
     library: Library,
-    kind: Kind,
-    /// The compacted revision when it began.
-    compacted: Revision,
+    watches: FollowedWatches,
+}
+
+/// In the extensions of a stream's request. A stream of watches shows it each response.
+#[derive(Clone, Default)]
+pub(super) struct FollowedWatches(Arc<Mutex<ResumePoints>>);
+
+impl FollowedWatches {
+    pub(super) fn handle_frame(&self, core: &CoreHandle, frame: &WatchResponse) {
+        self.0.lock().handle_frame(frame, || revisions_of(core).1);
+    }
 }
 
 #[derive(Default)]
@@ -58,17 +67,20 @@ impl Drop for FollowedStream {
 
 impl Gateways {
     /// Follows the call that begins now, if it is a stream.
-    pub(super) fn follow(&self, core: &CoreHandle, caller: Caller) -> Option<Box<FollowedStream>> {
-        let Caller { library, kind, .. } = caller;
-        if !kind.is_stream() {
+    pub(super) fn follow(
+        &self,
+        caller: Caller,
+        extensions: &mut Extensions,
+    ) -> Option<Box<FollowedStream>> {
+        if !caller.kind.is_stream() {
             return None;
         }
-        let address = ConnectionNumber::here().address()?;
-        let (_, compacted) = revisions_of(core);
+        let (address, watches) = (ConnectionNumber::here().address()?, FollowedWatches::default());
+        extensions.insert(watches.clone());
         let mut streams = self.0.lock();
         streams.last_number += 1;
         let key = (address.ip(), streams.last_number);
-        streams.open.insert(key, Stream { port: address.port(), library, kind, compacted });
+        streams.open.insert(key, Stream { port: address.port(), library: caller.library, watches });
         Some(Box::new(FollowedStream(self.0.clone(), key)))
     }
 
@@ -84,7 +96,8 @@ impl Gateways {
             core.fitness().redirects.lock().handle_better_member(core.now(), host);
         }
         let (revision, compacted) = revisions_of(core);
-        let price = |it: &Stream| Price::of(it.library, it.kind, it.compacted < compacted);
+        let price =
+            |it: &Stream| Price::of(it.library, it.watches.0.lock().is_any_behind(compacted));
         let report = {
             let streams = self.0.lock();
             let from_host = streams.open.range((host, 0)..=(host, u64::MAX)).take(LOOKED_AT_MAX);

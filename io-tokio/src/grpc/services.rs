@@ -268,6 +268,7 @@ impl Services {
         let core = &inner.context.core;
         let caller = Caller::of(core, &request);
         caller.inspect(|caller| caller.annotate(core, &mut request));
+        let _stream = caller.and_then(|it| inner.gateways.follow(it, request.extensions_mut()));
         let ending = wants_leader
             .then(|| Box::pin(leader_lost(inner.context.clone(), leader_need(&request))) as Ending);
         let name = method.map(|method| METHODS[method].name).filter(|it| !has_own_visit(it));
@@ -282,7 +283,6 @@ impl Services {
             Some(_) => self.admit(kind, request),
             None => self.admit_and_report(kind, request),
         };
-        let _stream = caller.and_then(|caller| inner.gateways.follow(core, caller));
         let (since, is_over) = (Instant::now(), false);
         let record =
             |method| CallRecord { calls, method, since, span, visit, ending, is_over, _stream };

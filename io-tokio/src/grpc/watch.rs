@@ -24,6 +24,7 @@ use tokio::task::JoinHandle;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::callers::StreamCaller;
+use super::gateways::FollowedWatches;
 use super::watch_visits::{self, Creations, OpenWatches};
 use super::{Answers, Credentials, ServiceContext, origin};
 use crate::driver::{StreamEntry, WatchStream};
@@ -45,10 +46,12 @@ impl Watch for ServiceContext {
         let (creations, watches) = watch_visits::begin(origin);
         let caller = request.extensions().get::<StreamCaller>();
         let stay = caller.map(|it| Box::pin(it.until_watches_end(self.core.clone())) as _);
+        let followed = request.extensions().get().cloned().unwrap_or_default();
         let listening = listen(self.clone(), request, stream.entry().clone(), creations, method);
         Ok(Response::new(Box::pin(Frames {
             stream,
             watches,
+            followed,
             listening: Some(tokio::spawn(listening)),
             stay,
             is_over: false,
@@ -99,6 +102,7 @@ async fn listen(
 struct Frames {
     stream: WatchStream,
     watches: OpenWatches,
+    followed: FollowedWatches,
     /// Passes the client's requests to the core, until it sends no more.
     listening: Option<JoinHandle<Option<Status>>>,
     /// Resolves when the client shall resume at another member.
@@ -143,7 +147,8 @@ impl Stream for Frames {
             Poll::Pending => match ready!(self.stream.poll_recv(cx)) {
                 Some(frame) if is_sent_away(&frame) => Status::unavailable(SENT_AWAY),
                 Some(mut frame) => {
-                    let Self { watches, context, .. } = &mut *self;
+                    let Self { watches, followed, context, .. } = &mut *self;
+                    followed.handle_frame(&context.core, &frame);
                     watches.handle_response(context.core.accounts(), &mut frame);
                     self.method.inspect(|method| self.context.metrics.calls.sent(*method));
                     return Poll::Ready(Some(Ok(frame)));

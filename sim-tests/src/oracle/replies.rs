@@ -23,7 +23,8 @@ use super::wrong;
 /// The oracle `replies`.
 #[derive(Debug, Default)]
 pub(super) struct Replies {
-    timeout: Duration,
+    read_timeout: Duration,
+    write_timeout: Duration,
     /// The open calls of each running member, with their deadlines.
     open: BTreeMap<MemberId, Vec<(Token, Option<Time>)>>,
 }
@@ -31,14 +32,13 @@ pub(super) struct Replies {
 impl Replies {
     fn note_input(&mut self, member: MemberId, clock: Time, input: &StateInput) {
         use Request::{Compact, Downgrade, LeaseKeepAlive, LeaseTimeToLive};
-        let in_time = Some(clock + self.timeout);
         let call = match input {
             StateInput::Request { token, request, .. } => match request {
                 Compact(compaction) if compaction.physical => (*token, None),
                 LeaseKeepAlive(_) | LeaseTimeToLive(_) | Downgrade(_) => (*token, Some(Time::FAR)),
-                _ => (*token, in_time),
+                _ => (*token, Some(clock + self.write_timeout)),
             },
-            StateInput::Read { token } => (*token, in_time),
+            StateInput::Read { token } => (*token, Some(clock + self.read_timeout)),
             _ => return,
         };
         self.open.entry(member).or_default().push(call);
@@ -82,7 +82,10 @@ impl Observer for Replies {
     fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         let mut checked = Ok(());
         match *seen {
-            ShellObservation::Configured(config) => self.timeout = config.request_timeout(),
+            ShellObservation::Configured(config) => {
+                self.read_timeout = config.request_timeout();
+                self.write_timeout = config.write_timeout();
+            }
             ShellObservation::Fed { member, clock, input } => self.note_input(member, clock, input),
             ShellObservation::Emitted { member, output } => {
                 checked = self.check_output(member, output);
@@ -106,7 +109,7 @@ mod tests {
     #[test]
     fn forgotten_and_repeated_responses_are_rejected() {
         let (member, token, timeout) = (MemberId(1), Token(7), Duration::from_secs(5));
-        let mut oracle = Replies { timeout, ..Replies::default() };
+        let mut oracle = Replies { read_timeout: timeout, ..Replies::default() };
         oracle.note_input(member, Time::ZERO, &StateInput::Read { token });
         assert_eq!(oracle.check_due(member, Time::ZERO + timeout / 2), Ok(()));
         let forgotten = "member 1 has forgotten to respond to call 7";

@@ -190,6 +190,17 @@ impl Node {
             || is_comparable && self.term_at(heartbeat.commit) != Some(heartbeat.commit_term)
     }
 
+    /// A leader that has cut the committed entry cannot name its term, and neither can etcd. If
+    /// this log is an old copy, it may have another entry there, unless that has the leader's term.
+    pub(crate) fn drop_unproven_commit(&self, message: &mut raftpb::Message) {
+        if message.r#type() != Kind::MsgHeartbeat || message.commit_term != 0 {
+            return;
+        }
+        if self.term_at(message.commit).is_some_and(|term| term != message.term) {
+            message.commit = message.commit.min(self.committed().get());
+        }
+    }
+
     /// Decides how to handle a message to this member while it is blank.
     pub(crate) fn check_for_blank(
         &mut self,

@@ -191,7 +191,7 @@ impl<'a, F: Factory> Pair<'a, F> {
     pub(super) fn rest(&mut self, writer: usize, least: Duration) -> Result<(), String> {
         self.writer = Some(writer);
         // Whatever waits for an answer is given up or repeated in each round.
-        let round = self.config.request_timeout() + Duration::from_secs(1);
+        let round = self.config.write_timeout() + Duration::from_secs(1);
         self.pass(least.max(round))?;
         loop {
             let before = self.last;

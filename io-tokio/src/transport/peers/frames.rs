@@ -36,8 +36,9 @@ const FIELDS_MAX: usize = 1 << 18;
 /// The levels of an envelope that have repeated fields: itself, a message, and raft's message.
 const LEVELS: u32 = 3;
 pub(super) const BEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// Intervals without a byte after which a connection is given up.
-const SILENT_BEATS_MAX: u32 = 6;
+/// Intervals without a byte after which a connection is given up. TCP's fifth retransmission comes
+/// after 6.4 s, and may still bring a write in time.
+const SILENT_BEATS_MAX: u32 = 7;
 
 /// A process that was paused has not listened, so it counts one interval for the whole pause.
 fn beats() -> Interval {
@@ -240,6 +241,6 @@ mod tests {
             writer.send(&append(2, 9)).await.unwrap();
         };
         assert_eq!(tokio::join!(sending, reader.next(100)).1, Ok(append(2, 9)));
-        assert_eq!(reader.next::<Envelope>(100).await.unwrap_err(), "nothing has arrived for 6s");
+        assert_eq!(reader.next::<Envelope>(100).await.unwrap_err(), "nothing has arrived for 7s");
     }
 }

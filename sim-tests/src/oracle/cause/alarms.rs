@@ -52,7 +52,7 @@ impl Alarms {
 fn check_alarm(truth: &Truth, now: Time, proposer: MemberId, alarm: &AlarmRequest) -> Checked {
     let (subject, kind) = (MemberId(alarm.member_id), alarm.alarm());
     // A proposal waits for a leader until it times out.
-    let waited = truth.timers.pace.longest(truth.config.request_timeout());
+    let waited = truth.timers.pace.longest(truth.config.write_timeout());
     let until = match kind {
         AlarmType::Corrupt => truth.at(subject, Effect::Fence),
         _ if subject == proposer => truth.at(proposer, Effect::QuotaAlarm),

@@ -107,13 +107,13 @@ mod tests {
 
     #[test]
     fn idle_connection_with_a_price_outlasts_one_that_waits_for_an_answer() {
-        let told = Arc::new(GatewayReport::new(1, [(7, Price::IdleWatch)]));
+        let told = Arc::new(GatewayReport::new(1, [(7, Price::Streams)]));
         let end = |port, idle_before: Duration| {
             (1..1_000).find(|ticks| {
                 let duration = *ticks * TICK;
                 Silence { duration, told: told.clone() }.ends(port, idle_before + duration)
             })
         };
-        assert_eq!([end(7, TICK), end(7, 3 * TICK), end(8, 3 * TICK)], [17, 160, 17].map(Some));
+        assert_eq!([end(7, TICK), end(7, 3 * TICK), end(8, 3 * TICK)], [45, 160, 17].map(Some));
     }
 }
