@@ -219,7 +219,7 @@ impl Config {
     }
 
     /// The time after which a proposal fails. If proposals [expire](Self::expires_proposals), the
-    /// leader takes one only in the first seven eighths of that time, which are a request's timeout.
+    /// leader takes one only in the first seven eighths of that time: a request's timeout.
     pub fn write_timeout(&self) -> Duration {
         let timeout = self.request_timeout();
         if self.expires_proposals { timeout * 8 / 7 } else { timeout }
