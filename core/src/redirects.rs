@@ -7,8 +7,8 @@
 //!
 //! Clients that repeat a refused call do not say whether they have other endpoints, or whether
 //! these work. But a call that keeps coming back has nowhere else to go. It is then admitted, and
-//! waits as it would in etcd. Other clients stay as in etcd, unless a gateway on their host has
-//! seen a member that serves, or the disk is nearly full.
+//! waits as it would in etcd. Other clients stay as in etcd, unless their gateway has seen a
+//! member that serves, or the disk is nearly full.
 //!
 //! A refusal costs a client nothing, so it comes at once. The end of a stream has a price, so it
 //! comes only when the trouble has lasted.
@@ -18,15 +18,15 @@
 //! - A write under way never ends early, because it could still take effect.
 //! - etcd's client does not use up its 100 attempts in short trouble.
 
-mod gateway_report;
+mod gateway_messages;
 mod libraries;
 mod required_leader;
 mod resume_points;
 
 use alloc::collections::BTreeMap;
-use core::net::IpAddr;
+use core::net::SocketAddr;
 
-pub use gateway_report::GatewayReport;
+pub use gateway_messages::{GatewayQuestion, GatewayReport};
 use libraries::SHORT_TROUBLE_MAX;
 pub use libraries::{Library, Price};
 pub use required_leader::LeaderNeed;
@@ -60,11 +60,10 @@ const CALL_HOLD: Duration = Duration::from_millis(1_200);
 const HEALTH_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Time between two removals of old calls.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
-/// The most calls that are remembered. Other calls are refused.
+/// The most calls that are remembered, and the most connections. Other calls are refused.
 const REMEMBERED_MAX: usize = 65_536;
-/// The time for which a gateway's word holds, and the most gateways that are remembered.
+/// The time for which a gateway's word holds.
 const GATEWAY_WORD: Duration = Duration::from_secs(1);
-const GATEWAYS_MAX: usize = 16_384;
 
 /// The kinds of calls that need the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,7 +117,7 @@ pub struct Attempt {
     /// The number of its connection.
     pub connection: u64,
     /// The address from which that connection comes.
-    pub host: Option<IpAddr>,
+    pub from: Option<SocketAddr>,
     /// Its client's library.
     pub library: Library,
     /// Whether it is a stream whose client follows gRPC's health service, and so avoids this
@@ -161,8 +160,8 @@ pub struct Redirects {
     unfit_since: Time,
     /// By connection and fingerprint.
     calls: BTreeMap<(u64, u64), Returns>,
-    /// Until when the gateway on each host is known to have a member that serves.
-    gateways: BTreeMap<IpAddr, Time>,
+    /// Until when the gateway of each connection is known to have a member that serves.
+    gateways: BTreeMap<SocketAddr, Time>,
     next_sweep: Time,
     /// Since when calls have been sent away, and none has kept coming back.
     absent_since: Option<Time>,
@@ -201,17 +200,17 @@ impl Redirects {
         }
     }
 
-    /// Takes the word of the gateway on this host that another member serves.
-    pub fn handle_better_member(&mut self, now: Time, host: IpAddr) {
+    /// Takes the word of the gateway that has this connection that another member serves.
+    pub fn handle_better_member(&mut self, now: Time, from: SocketAddr) {
         self.sweep(now);
-        let has_room = self.gateways.len() < GATEWAYS_MAX || self.gateways.contains_key(&host);
+        let has_room = self.gateways.len() < REMEMBERED_MAX || self.gateways.contains_key(&from);
         if self.unfit.is_some() && has_room {
-            self.gateways.insert(host, now + GATEWAY_WORD);
+            self.gateways.insert(from, now + GATEWAY_WORD);
         }
     }
 
     fn has_better_member(&self, now: Time, attempt: Attempt) -> bool {
-        attempt.host.and_then(|host| self.gateways.get(&host)).is_some_and(|until| now < *until)
+        attempt.from.and_then(|from| self.gateways.get(&from)).is_some_and(|until| now < *until)
     }
 
     /// Since when this member cannot serve that kind of call.
@@ -252,6 +251,10 @@ impl Redirects {
         if !self.sends_away(attempt.at, attempt) {
             return self.admit_without_repeat(attempt);
         }
+        // The call would fail here anyway, so its client's other calls need not come back first.
+        if !attempt.library.repeats() {
+            return Verdict::Reconnect;
+        }
         let round = self.count_round(attempt, fingerprint);
         let admitted_round = attempt.kind.admitted_round();
         if round >= admitted_round {
@@ -289,7 +292,7 @@ impl Redirects {
         if attempt.timeout.is_some() || attempt.kind.is_stream() || attempt.at < stalled_from {
             return None;
         }
-        if !self.sends_away(attempt.at, attempt) {
+        if !attempt.library.repeats() {
             return None;
         }
         Some(if attempt.kind == Kind::Login { LOGIN_HOLD } else { CALL_HOLD })
@@ -330,11 +333,11 @@ impl Redirects {
             || self.absent_since.is_some_and(|since| now >= since + ABSENCE)
     }
 
-    /// Whether a stream that may not resume has waited for as long as a gateway would let it.
+    /// Whether a stream that may not resume has waited for as long as a gateway ever lets it.
     fn ends_for_gateway(&self, now: Time, attempt: Attempt) -> bool {
         let Attempt { library, kind, .. } = attempt;
         let Some(since) = self.unfit_since(kind).filter(|_| kind.is_stream()) else { return false };
-        let price = Price::of(library, false).max(Price::Streams);
+        let price = Price::of(library, false).max(Price::Events);
         let is_waiting_for_answer = kind == Kind::Renewals;
         self.has_better_member(now, attempt)
             && now >= since + price.trouble_max(is_waiting_for_answer)

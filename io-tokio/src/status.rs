@@ -15,8 +15,8 @@ use tonic::{Code, Status};
 pub(crate) const SENT_AWAY: &str = "there is no connection available";
 /// The metadata by which any other client says that it does the same.
 pub(crate) const REPEATS: &str = "quorate-repeats";
-/// The metadata of a gateway's health check: `true` if the gateway has a member that does better.
-pub(crate) const GATEWAY_HAS_BETTER: &str = "quorate-gateway-has-better";
+/// The metadata of a gateway's health check.
+pub(crate) const GATEWAY_QUESTION: &str = "quorate-gateway-question-bin";
 /// The metadata of the answer to that check.
 pub(crate) const GATEWAY_REPORT: &str = "quorate-gateway-report-bin";
 

@@ -10,6 +10,8 @@ pub(super) const SHORT_TROUBLE_MAX: Duration = Duration::from_secs(16);
 const SILENCE_MAX: Duration = Duration::from_millis(1_700);
 /// The longest wait of a client that may not resume its streams. A lease of 10 s outlasts it.
 const WAIT_MAX: Duration = Duration::from_millis(4_500);
+/// The longest silence of a watch that its application can resume.
+const IDLE_MAX: Duration = Duration::from_secs(8);
 
 /// The library of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,10 +54,12 @@ pub enum Price {
     /// It has no streams, or resumes them.
     #[default]
     Nothing = 0,
-    /// Its streams do not resume, or an idle watch would resume behind a compaction.
+    /// Its streams end, and the application must open them again.
     Streams = 1,
+    /// An idle watch cannot be resumed at all, because it is behind a compaction.
+    Events = 2,
     /// It also stops renewing its leases.
-    Leases = 2,
+    Leases = 3,
 }
 
 impl Price {
@@ -63,8 +67,8 @@ impl Price {
     pub const fn of(library: Library, is_behind_compaction: bool) -> Self {
         match library {
             Library::Node => Self::Leases,
+            _ if is_behind_compaction => Self::Events,
             Library::Other => Self::Streams,
-            _ if is_behind_compaction => Self::Streams,
             Library::Go | Library::Repeating | Library::Java => Self::Nothing,
         }
     }
@@ -74,6 +78,7 @@ impl Price {
         match number {
             0 => Self::Nothing,
             1 => Self::Streams,
+            2 => Self::Events,
             _ => Self::Leases,
         }
     }
@@ -82,8 +87,9 @@ impl Price {
     pub const fn trouble_max(self, is_waiting_for_answer: bool) -> Duration {
         match (self, is_waiting_for_answer) {
             (Self::Nothing, _) => SILENCE_MAX,
-            (Self::Streams, true) => WAIT_MAX,
-            (Self::Streams, false) | (Self::Leases, _) => SHORT_TROUBLE_MAX,
+            (Self::Streams | Self::Events, true) => WAIT_MAX,
+            (Self::Streams, false) => IDLE_MAX,
+            (Self::Events, false) | (Self::Leases, _) => SHORT_TROUBLE_MAX,
         }
     }
 }

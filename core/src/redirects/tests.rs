@@ -1,11 +1,12 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::net::{Ipv4Addr, SocketAddrV4};
 
 use super::*;
 
 const KINDS: [Kind; 4] = [Kind::Read, Kind::Write, Kind::Watch, Kind::Renewals];
 const FAULT: u64 = 1_000;
-const HOST: IpAddr = IpAddr::V4(core::net::Ipv4Addr::new(10, 0, 0, 1));
+const FROM: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1));
 
 fn at(ms: u64) -> Time {
     Time::ZERO + Duration::from_millis(ms)
@@ -18,9 +19,9 @@ fn unfit(why: Unfit) -> Redirects {
 }
 
 fn attempt(kind: Kind, ms: u64, timeout: Option<u64>) -> Attempt {
-    let (host, timeout) = (Some(HOST), timeout.map(Duration::from_millis));
+    let (from, timeout) = (Some(FROM), timeout.map(Duration::from_millis));
     let library = Library::Go;
-    Attempt { connection: 1, host, library, checks_health: false, kind, at: at(ms), timeout }
+    Attempt { connection: 1, from, library, checks_health: false, kind, at: at(ms), timeout }
 }
 
 /// Repeats one call, and returns the milliseconds until it is admitted.
@@ -143,10 +144,10 @@ fn memory_is_bounded() {
         assert_eq!(redirects.handle_attempt(attempt, 7), Verdict::Refuse);
     }
     assert_eq!(redirects.calls.len(), REMEMBERED_MAX);
-    for host in 0..=GATEWAYS_MAX as u32 {
-        redirects.handle_better_member(at(FAULT), IpAddr::from(host.to_be_bytes()));
+    for host in 0..=REMEMBERED_MAX as u32 {
+        redirects.handle_better_member(at(FAULT), SocketAddr::from((host.to_be_bytes(), 1)));
     }
-    assert_eq!(redirects.gateways.len(), GATEWAYS_MAX);
+    assert_eq!(redirects.gateways.len(), REMEMBERED_MAX);
 }
 
 #[test]
@@ -169,11 +170,17 @@ fn call_that_may_not_be_repeated_is_the_last_only_if_staying_is_worse() {
     };
     assert_eq!(verdicts(&mut unfit(Unfit::DiskFull), FAULT), [true, true, false, false]);
     let mut redirects = unfit(Unfit::CutOff);
-    redirects.handle_better_member(at(FAULT), IpAddr::from([10, 0, 0, 2]));
+    redirects.handle_better_member(at(FAULT), SocketAddr::new(FROM.ip(), 2));
     assert_eq!(verdicts(&mut redirects, FAULT), [false; 4]);
-    redirects.handle_better_member(at(FAULT), HOST);
+    redirects.handle_better_member(at(FAULT), FROM);
     assert_eq!(verdicts(&mut redirects, FAULT + 999), [true; 4]);
     assert_eq!(verdicts(&mut redirects, FAULT + 1_000), [false; 4]);
+}
+
+#[test]
+fn call_that_would_fail_at_a_low_disk_moves_its_connection_at_once() {
+    let call = Attempt { library: Library::Java, ..attempt(Kind::Write, FAULT, None) };
+    assert_eq!(unfit(Unfit::DiskFull).handle_attempt(call, 7), Verdict::Reconnect);
 }
 
 #[test]
@@ -182,7 +189,7 @@ fn stream_that_may_not_resume_ends_late_and_only_behind_a_gateway() {
         let mut redirects = unfit(Unfit::CutOff);
         (0..60_000).step_by(100).find(|ms| {
             if has_gateway {
-                redirects.handle_better_member(at(FAULT + ms), HOST);
+                redirects.handle_better_member(at(FAULT + ms), FROM);
             }
             redirects.ends(at(FAULT + ms), Attempt { library, ..attempt(kind, 0, None) })
         })
@@ -202,7 +209,7 @@ fn gateway_waits_longer_for_a_silent_member_the_more_a_reset_costs() {
     };
     assert_eq!(trouble_max(Library::Go, false), [1_700, 1_700]);
     assert_eq!(trouble_max(Library::Java, true), [4_500, 16_000]);
-    assert_eq!(trouble_max(Library::Other, false), [4_500, 16_000]);
+    assert_eq!(trouble_max(Library::Other, false), [4_500, 8_000]);
     assert_eq!(trouble_max(Library::Node, false), [16_000, 16_000]);
 }
 

@@ -23,7 +23,7 @@ use crate::transport::{Dialer, Dialing, SocketSource, Sockets, tcp};
 /// The metadata of a caller that repeats a call which a member sends away.
 pub const REPEATS: &str = crate::status::REPEATS;
 /// The metadata of a gateway's health check.
-pub const GATEWAY_HAS_BETTER: &str = crate::status::GATEWAY_HAS_BETTER;
+pub const GATEWAY_QUESTION: &str = crate::status::GATEWAY_QUESTION;
 /// The metadata of the answer to that check.
 pub const GATEWAY_REPORT: &str = crate::status::GATEWAY_REPORT;
 

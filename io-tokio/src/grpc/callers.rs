@@ -81,10 +81,10 @@ impl Caller {
     fn attempt(self, core: &CoreHandle) -> Attempt {
         let Self { library, kind, at, timeout } = self;
         let here = ConnectionNumber::here();
-        let (connection, host) = (here.get(), here.address().map(|address| address.ip()));
+        let (connection, from) = (here.get(), here.address());
         let checks_health =
             kind.is_stream() && core.fitness().health_watches.lock().contains_key(&connection);
-        Attempt { connection, host, library, checks_health, kind, at, timeout }
+        Attempt { connection, from, library, checks_health, kind, at, timeout }
     }
 
     /// Whether this call must pass [`screen`](Self::screen).

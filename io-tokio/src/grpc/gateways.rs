@@ -1,37 +1,36 @@
-//! Speaks with `quorate gateway`, in the metadata of its health checks.
+//! Speaks with `quorate gateway` and the long-running tools, in the metadata of their health checks.
 //!
 //! ```text
-//!   gateway -- does another member serve? --> member
-//!           <-- what a reset would cost each connection from the gateway's host --
+//!   gateway -- these are my connections; another member serves, or not --> member
+//!           <-- what a reset would cost each of them --
 //! ```
 //!
-//! A caller needs no permission: it learns only of its own host's ports, and its word counts only
-//! for that host, at a member that cannot serve.
+//! A caller needs no permission: it learns only of connections from its own host, and its word
+//! counts only for those, at a member that cannot serve.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use http::{Extensions, HeaderMap};
 use quorate_core::ids::Revision;
-use quorate_core::redirects::{GatewayReport, Library, Price, ResumePoints};
+use quorate_core::redirects::{GatewayQuestion, GatewayReport, Library, Price, ResumePoints};
 use quorate_proto::etcdserverpb::WatchResponse;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::callers::Caller;
 use crate::driver::CoreHandle;
 use crate::mutex::Mutex;
-use crate::status::{GATEWAY_HAS_BETTER, GATEWAY_REPORT};
+use crate::status::{GATEWAY_QUESTION, GATEWAY_REPORT};
 use crate::transport::ConnectionNumber;
 
 /// The most streams that one health check looks at.
 const LOOKED_AT_MAX: usize = 8_192;
 
-/// The host that has opened a stream, and a number.
-type Key = (IpAddr, u64);
+/// The address from which a stream comes, and a number.
+type Key = (SocketAddr, u64);
 
 struct Stream {
-    port: u16,
     library: Library,
     watches: FollowedWatches,
 }
@@ -79,8 +78,8 @@ impl Gateways {
         extensions.insert(watches.clone());
         let mut streams = self.0.lock();
         streams.last_number += 1;
-        let key = (address.ip(), streams.last_number);
-        streams.open.insert(key, Stream { port: address.port(), library: caller.library, watches });
+        let key = (address, streams.last_number);
+        streams.open.insert(key, Stream { library: caller.library, watches });
         Some(Box::new(FollowedStream(self.0.clone(), key)))
     }
 
@@ -90,18 +89,24 @@ impl Gateways {
         core: &CoreHandle,
         headers: &HeaderMap,
     ) -> Option<MetadataMap> {
-        let has_better = headers.get(GATEWAY_HAS_BETTER)? == "true";
+        headers.get(GATEWAY_QUESTION)?;
+        let asked = MetadataMap::from_headers(headers.clone());
+        let question = GatewayQuestion::parse(&asked.get_bin(GATEWAY_QUESTION)?.to_bytes().ok()?)?;
         let host = ConnectionNumber::here().address()?.ip();
-        if has_better {
-            core.fitness().redirects.lock().handle_better_member(core.now(), host);
+        let connections = || question.ports().iter().map(|port| SocketAddr::new(host, *port));
+        if question.has_better_member {
+            let (now, mut redirects) = (core.now(), core.fitness().redirects.lock());
+            connections().for_each(|from| redirects.handle_better_member(now, from));
         }
         let (revision, compacted) = revisions_of(core);
-        let price =
-            |it: &Stream| Price::of(it.library, it.watches.0.lock().is_any_behind(compacted));
+        let price = |((from, _), it): (&Key, &Stream)| {
+            (from.port(), Price::of(it.library, it.watches.0.lock().is_any_behind(compacted)))
+        };
         let report = {
             let streams = self.0.lock();
-            let from_host = streams.open.range((host, 0)..=(host, u64::MAX)).take(LOOKED_AT_MAX);
-            GatewayReport::new(revision.0, from_host.map(|(_, it)| (it.port, price(it))))
+            let open =
+                connections().flat_map(|from| streams.open.range((from, 0)..(from, u64::MAX)));
+            GatewayReport::new(revision.0, open.take(LOOKED_AT_MAX).map(price))
         };
         let mut metadata = MetadataMap::new();
         metadata.insert_bin(GATEWAY_REPORT, MetadataValue::from_bytes(&report.encode()));

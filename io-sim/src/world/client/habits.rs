@@ -11,15 +11,15 @@
 //! one endpoint have all.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use quorate_core::redirects::{Library, Redirects};
 use quorate_core::time::{Duration, Time};
 
 use crate::world::plan::Setup;
 
-/// The host of all clients that have a gateway.
-pub(super) const GATEWAY_HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
+/// The address from which the connections of all clients with a gateway come.
+pub(super) const GATEWAY: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1));
 
 /// How a client reaches the members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(super) enum Route {
 pub(super) struct Habits {
     pub(super) library: Library,
     pub(super) route: Route,
-    pub(super) host: Option<IpAddr>,
+    pub(super) from: Option<SocketAddr>,
     /// Whether members learn when it will give a call up.
     pub(super) tells_deadlines: bool,
 }
@@ -45,12 +45,12 @@ impl Habits {
         let route = [Route::OneEndpoint, Route::Balancer, Route::AllEndpoints][client % 3];
         if !setup.contains(&Setup::MixedClients {}) {
             let route = if route == Route::Balancer { Route::AllEndpoints } else { route };
-            return Self { library: Library::Go, route, host: None, tells_deadlines: true };
+            return Self { library: Library::Go, route, from: None, tells_deadlines: true };
         }
         let others = [Library::Other, Library::Java, Library::Node];
         let library = if client % 5 < 3 { Library::Go } else { others[client / 5 % 3] };
-        let host = (client % 6 == 1).then_some(GATEWAY_HOST);
-        Self { library, route, host, tells_deadlines: client % 4 < 2 }
+        let from = (client % 6 == 1).then_some(GATEWAY);
+        Self { library, route, from, tells_deadlines: client % 4 < 2 }
     }
 }
 

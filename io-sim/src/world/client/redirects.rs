@@ -16,7 +16,7 @@ use quorate_core::member::{Note, StateInput};
 use quorate_core::redirects::{self, Attempt, Kind, Redirects};
 use quorate_core::time::{Duration, Time};
 
-use super::habits::{Connections, GATEWAY_HOST, Habits, Route};
+use super::habits::{Connections, GATEWAY, Habits, Route};
 use super::{CallPurpose, OpenCall, ToClient, ToMember};
 use crate::world::driver::{Event, MILLISECOND, World};
 use crate::world::factory::Factory;
@@ -173,7 +173,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         kind: Kind,
         attempts: Option<Attempts>,
     ) -> (Attempt, Duration) {
-        let Habits { library, host, tells_deadlines, .. } = Habits::of(client, &self.setup);
+        let Habits { library, from, tells_deadlines, .. } = Habits::of(client, &self.setup);
         let left = |it: Attempts| Duration::from_nanos(it.gives_up_at.saturating_sub(self.now()));
         let timeout = attempts.map(left).filter(|_| tells_deadlines);
         let at = self.nodes[node].clock.local(self.now());
@@ -181,7 +181,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let screen = self.screen_at(node);
         screen.redirects.handle_applied(at, applied.unwrap_or_default());
         let (connection, age) = screen.connections.enter(at, client);
-        (Attempt { connection, host, library, checks_health: false, kind, at, timeout }, age)
+        (Attempt { connection, from, library, checks_health: false, kind, at, timeout }, age)
     }
 
     fn tell_screened(&mut self, call: CallId, attempt: Attempt, age: Duration, is_admitted: bool) {
@@ -277,7 +277,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.nodes[other].serves_clients() && self.resumes_at(other).is_none() && !is_unfit
         };
         if self.has_mixed_clients() && (0..self.nodes.len()).any(serves) {
-            self.screen_at(node).redirects.handle_better_member(clock, GATEWAY_HOST);
+            self.screen_at(node).redirects.handle_better_member(clock, GATEWAY);
         }
     }
 

@@ -18,7 +18,9 @@ use crate::support::following::Following;
 use crate::support::pki::CertificateSpec;
 use crate::support::secured::{Pki, flag};
 use crate::support::wire::{Exchange, Next, SILENCE, ask};
-use crate::support::{Cluster, Options, free_addr, require_quorate, wait_for, wait_for_some};
+use crate::support::{
+    Cluster, DEADLINE, Options, free_addr, require_quorate, wait_for, wait_for_some,
+};
 
 /// A running gateway, stopped when dropped.
 struct Relay {
@@ -135,19 +137,29 @@ fn stale_member_gives_up_its_connections_and_gets_none_without_a_quorum() {
     let leader = leader_of(&cluster);
     let [stale, other] = [1, 2].map(|step| (leader + step) % 3);
     let lease = format!(r#"{{"ID":{}}}"#, cluster.members[leader].api().grant(600).unwrap());
+    let relay = Relay::start(&[format!("--endpoints={}", cluster.endpoints())], None);
+    let id = cluster.members[stale].api().status().unwrap().header.unwrap().member_id;
+    let renewal = "POST /v3/lease/keepalive";
+    let mut relayed = wait_for_some("a connection to that member", || {
+        let mut exchange = Exchange::start(relay.addr, renewal, "", lease.as_bytes());
+        exchange.status();
+        exchange.chunk().contains(&id.to_string()).then_some(exchange)
+    });
     std::fs::write(&hang_files[stale], b"").unwrap();
     cluster.members[leader].api().put_until_acked("key", b"news");
-    cluster.members[stale].wait_for_log("its disk lacks entries that a majority has");
-    let address = cluster.members[stale].client;
-    let is_last_call = || {
-        let mut renewal =
-            Exchange::start(address, "POST /v3/lease/keepalive", "", lease.as_bytes());
-        renewal.status();
-        renewal.head.contains("connection: close")
-    };
-    assert!(!is_last_call(), "no better member is known");
-    let relay = Relay::start(&[format!("--endpoints={}", cluster.endpoints())], None);
-    wait_for("the gateway's word", is_last_call);
+    let length = lease.len();
+    let again = format!("{renewal} HTTP/1.1\r\nhost: x\r\ncontent-length: {length}\r\n\r\n{lease}");
+    wait_for("the gateway's word", || {
+        assert_eq!(relayed.next(DEADLINE), Next::End);
+        relayed.head.clear();
+        relayed.send(again.as_bytes());
+        relayed.status();
+        relayed.chunk();
+        relayed.head.contains("connection: close")
+    });
+    let mut direct = Exchange::start(cluster.members[stale].client, renewal, "", lease.as_bytes());
+    direct.status();
+    assert!(!direct.head.contains("connection: close"), "it may have no other member");
 
     wait_for("the news", || cluster.members[other].api().range_all(true).unwrap().count == 1);
     cluster.members[leader].kill();

@@ -77,10 +77,15 @@ impl EndpointFitness {
         self.condition() == Condition::Silent && self.silent_ticks < SILENCE_TICKS
     }
 
-    /// The ticks for which it has been silent while another did better, once it is abandoned.
-    pub(crate) fn abandoned_silence(&self) -> Option<u32> {
-        let is_abandoned = self.condition() == Condition::Silent && self.is_abandoned();
-        is_abandoned.then(|| self.silent_ticks.min(self.worse_ticks.saturating_add(OVERDUE_TICKS)))
+    /// The ticks for which it has been in trouble while another did better, once it is abandoned.
+    pub(crate) fn abandoned_ticks(&self) -> Option<u32> {
+        let ticks = match self.condition() {
+            Condition::Silent => {
+                self.silent_ticks.min(self.worse_ticks.saturating_add(OVERDUE_TICKS))
+            }
+            _ => self.worse_ticks,
+        };
+        self.is_abandoned().then_some(ticks)
     }
 
     /// Whether another endpoint has done better for longer than members take to fail together.
@@ -88,7 +93,7 @@ impl EndpointFitness {
         self.worse_ticks >= WORSE_TICKS
     }
 
-    /// Whether this program's own connections are to be closed.
+    /// Whether it gets no more connections, and may lose those that it has.
     pub(crate) fn is_abandoned(&self) -> bool {
         match self.condition() {
             Condition::Fit | Condition::Running => false,
@@ -148,10 +153,9 @@ mod tests {
                 fitness.on_tick(Some(report));
                 fitness.compare(if tick < ticks_alone { report } else { Condition::Fit });
             }
-            fitness.abandoned_silence()
+            fitness.abandoned_ticks()
         };
         assert_eq!([0, 90].map(|alone| silence(Condition::Silent, alone)), [Some(100), Some(13)]);
-        assert_eq!(silence(Condition::Unfit, 0), None);
     }
 
     #[test]

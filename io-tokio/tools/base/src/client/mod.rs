@@ -4,6 +4,7 @@
 //! - Nothing here depends on a tool.
 //! - The tools know the text of a server's refusal only through [`text_of`].
 
+pub(crate) mod carried;
 pub(crate) mod fitness;
 mod keys;
 mod lease;

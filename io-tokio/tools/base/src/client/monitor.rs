@@ -1,7 +1,8 @@
 //! Takes the client of a long-running tool away from a member that is silent or unfit.
 //!
-//! The monitor provides the client's sockets. It breaks those to an abandoned endpoint, and opens
-//! no new ones there. Calls and streams then go on as after the crash of that member.
+//! The monitor provides the client's sockets. It opens no new ones to an abandoned endpoint, and
+//! [breaks](super::carried) the others. Calls and streams then go on as after the crash of that
+//! member.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture as _};
 use quorate_io_tokio::address::{Address, Url};
-use quorate_io_tokio::client::internal::open_socket;
+use quorate_io_tokio::client::internal::{connect_tcp, open_socket};
 use quorate_io_tokio::keep_task_running;
 use quorate_io_tokio::transport::bind::BoxedIo;
 use quorate_io_tokio::transport::{Dialing, SocketSource};
@@ -21,6 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::sleep;
 
 use super::Client;
+use super::carried::Carried;
 use super::probe::{Probe, Settings};
 
 /// With this tick, a member is left after two seconds of silence.
@@ -43,7 +45,7 @@ pub(crate) fn monitored(client: Client) -> Client {
         delay: DELAY,
         tick: TICK,
         refusal_pause_max: REFUSAL_PAUSE_MAX,
-        is_gateway: false,
+        resets_unfit: true,
     };
     let start = |url: Url| (url.place.clone(), Probe::start(url, settings.clone()));
     let probes = Arc::new(Mutex::new(urls.into_iter().map(start).collect()));
@@ -78,19 +80,28 @@ impl Monitor {
 
 impl SocketSource for Monitor {
     fn dial<'a>(&'a self, place: &'a Address) -> Dialing<'a> {
-        let mut closing = match self.probes().get(place) {
+        let carrier = match self.probes().get(place) {
             Some(probe) if probe.fitness.is_abandoned() => {
                 return async { Err(abandoned()) }.boxed();
             }
-            Some(probe) => probe.closing(),
+            Some(probe) => probe.carrier(),
             None => return open_socket(place),
         };
-        let closing = async move { closing.changed().await.unwrap_or(()) }.boxed().fuse();
         Box::pin(async move {
-            let io = open_socket(place).await?;
-            Ok(Box::new(Socket { io, closing, _monitor: self.clone() }) as BoxedIo)
+            let (io, port) = open_with_port(place).await?;
+            let carried = Arc::new(carrier.carry(port));
+            let watched = carried.clone();
+            let closing = async move { watched.until_reset().await }.boxed().fuse();
+            Ok(Box::new(Socket { io, carried, closing, _monitor: self.clone() }) as BoxedIo)
         })
     }
+}
+
+async fn open_with_port(place: &Address) -> io::Result<(BoxedIo, Option<u16>)> {
+    let Address::Port { host, port } = place else { return Ok((open_socket(place).await?, None)) };
+    let stream = connect_tcp(host, *port).await?;
+    let port = stream.local_addr()?.port();
+    Ok((Box::new(stream), Some(port)))
 }
 
 fn abandoned() -> io::Error {
@@ -100,6 +111,7 @@ fn abandoned() -> io::Error {
 /// A socket that fails once its endpoint is abandoned.
 struct Socket {
     io: BoxedIo,
+    carried: Arc<Carried>,
     closing: Fuse<BoxFuture<'static, ()>>,
     /// A stream may outlive its client, and still needs the probes.
     _monitor: Monitor,
@@ -130,6 +142,7 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.carried.note_sent();
         self.checked(context)?.poll_write(context, bytes)
     }
 

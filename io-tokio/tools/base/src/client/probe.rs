@@ -8,12 +8,11 @@
 //! A member logs each connection that it refuses, so those attempts become rare.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_core::redirects::GatewayReport;
 use quorate_io_tokio::address::Url;
-use quorate_io_tokio::client::internal::{GATEWAY_HAS_BETTER, GATEWAY_REPORT, open_socket};
+use quorate_io_tokio::client::internal::{GATEWAY_QUESTION, GATEWAY_REPORT, open_socket};
 use quorate_io_tokio::keep_task_running;
 use quorate_io_tokio::transport::Dialer;
 use quorate_proto::etcdserverpb::WatchCreateRequest;
@@ -29,6 +28,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
+use super::carried::{Carrier, SharedWord, Trouble};
 use super::fitness::{Condition, EndpointFitness};
 use super::watch::Requests;
 use super::{Refusal, text_of};
@@ -52,8 +52,8 @@ pub(crate) struct Settings {
     pub(crate) tick: Duration,
     /// Longest pause after a member has refused the probe's connection.
     pub(crate) refusal_pause_max: Duration,
-    /// Whether members get this program's word on the others, and report to it.
-    pub(crate) is_gateway: bool,
+    /// Whether a member that runs but cannot serve loses its connections, too.
+    pub(crate) resets_unfit: bool,
 }
 
 /// The IDs with which an endpoint answers.
@@ -70,7 +70,7 @@ pub(crate) struct Report {
     pub(crate) identity: Option<Identity>,
     /// Why there is no gRPC connection.
     pub(crate) error: Option<String>,
-    /// The member's last report to the gateway. It stays while the member is silent.
+    /// The member's last report. It stays while the member is silent.
     pub(crate) told: Arc<GatewayReport>,
 }
 
@@ -81,22 +81,25 @@ pub(crate) struct Probe {
     /// The newest report at the last tick.
     pub(crate) report: Report,
     reports: watch::Receiver<Report>,
-    closing: watch::Sender<()>,
-    has_better: Arc<AtomicBool>,
+    settings: Settings,
+    word: SharedWord,
+    /// Changes in each tick in which the endpoint is in trouble.
+    trouble: watch::Sender<Option<Trouble>>,
     task: JoinHandle<()>,
 }
 
 impl Probe {
     pub(crate) fn start(url: Url, settings: Settings) -> Self {
-        let (sender, reports) = watch::channel(Report::default());
-        let has_better = Arc::<AtomicBool>::default();
-        let prober = Prober { url, settings, reports: sender, has_better: has_better.clone() };
+        let ((sender, reports), word) = (watch::channel(Report::default()), SharedWord::default());
+        let prober =
+            Prober { url, settings: settings.clone(), reports: sender, word: word.clone() };
         Self {
             fitness: EndpointFitness::default(),
             report: Report::default(),
             reports,
-            closing: watch::Sender::new(()),
-            has_better,
+            settings,
+            word,
+            trouble: watch::Sender::default(),
             task: tokio::spawn(prober.run()),
         }
     }
@@ -108,26 +111,38 @@ impl Probe {
         self.report.clone_from(&report);
     }
 
-    /// Closes the endpoint's connections if it has been worse than the best for long enough.
+    /// Takes the best condition of all endpoints, and resets the connections that are due.
     pub(crate) fn compare(&mut self, best: Condition) {
         self.fitness.compare(best);
-        if self.fitness.is_abandoned() {
-            self.close_connections();
+        let has_better_member = best == Condition::Fit && self.fitness.has_long_been_worse();
+        self.word.lock().has_better_member = has_better_member;
+        self.trouble.send_if_modified(|known| {
+            *known = self.present_trouble();
+            known.is_some()
+        });
+    }
+
+    fn present_trouble(&self) -> Option<Trouble> {
+        let (tick, told) = (self.settings.tick, self.report.told.clone());
+        let duration = self.fitness.abandoned_ticks()? * tick;
+        match self.fitness.condition() {
+            // The member may have fallen silent up to two ticks before the probes count it.
+            Condition::Silent => {
+                Some(Trouble { duration, unanswered_for: Some(duration + 2 * tick), told })
+            }
+            Condition::Unfit => Some(Trouble { duration, unanswered_for: None, told })
+                .filter(|_| self.settings.resets_unfit),
+            _ => Some(Trouble::lasting()),
         }
     }
 
-    /// Sets what the next probes tell the member.
-    pub(crate) fn tell(&self, has_better: bool) {
-        self.has_better.store(has_better, Ordering::Relaxed);
+    /// Resets all connections, until the next comparison.
+    pub(crate) fn reset_connections(&self) {
+        self.trouble.send_replace(Some(Trouble::lasting()));
     }
 
-    pub(crate) fn close_connections(&self) {
-        self.closing.send_replace(());
-    }
-
-    /// Changes, or ends, when a connection that is opened now must be closed.
-    pub(crate) fn closing(&self) -> watch::Receiver<()> {
-        self.closing.subscribe()
+    pub(crate) fn carrier(&self) -> Carrier {
+        Carrier { word: self.word.clone(), trouble: self.trouble.subscribe() }
     }
 }
 
@@ -141,7 +156,7 @@ struct Prober {
     url: Url,
     settings: Settings,
     reports: watch::Sender<Report>,
-    has_better: Arc<AtomicBool>,
+    word: SharedWord,
 }
 
 impl Prober {
@@ -214,10 +229,8 @@ impl Prober {
         let mut request = Request::new(HealthCheckRequest::default());
         // Without this, a member of etcd that is cut off says that it serves.
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-        if self.settings.is_gateway {
-            let word = if self.has_better.load(Ordering::Relaxed) { "true" } else { "false" };
-            request.metadata_mut().insert(GATEWAY_HAS_BETTER, MetadataValue::from_static(word));
-        }
+        let question = MetadataValue::from_bytes(&self.word.question().encode());
+        request.metadata_mut().insert_bin(GATEWAY_QUESTION, question);
         let answer = HealthClient::new(channel.clone()).check(request).await;
         let metadata = answer.as_ref().map_or_else(Status::metadata, Response::metadata);
         let report = metadata.get_bin(GATEWAY_REPORT).and_then(|value| value.to_bytes().ok());

@@ -203,7 +203,8 @@ async fn run(start: &Start) -> Result<(), Failure> {
         delay: Duration::ZERO,
         tick: TICK,
         refusal_pause_max: members.refusal_pause.max(TICK),
-        is_gateway: true,
+        // Such a member knows its clients' calls, and ends only those that are safe to end.
+        resets_unfit: false,
     };
     let pool = RefCell::new(Pool::new(roster, settings));
     let tick = async || {

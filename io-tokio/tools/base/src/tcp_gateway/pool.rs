@@ -6,14 +6,12 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use quorate_io_tokio::address::{Address, Url};
-use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::connection::Silence;
 use super::roster::{Listing, Roster};
+use crate::client::carried::Carrier;
 use crate::client::fitness::Condition;
 use crate::client::probe::{Probe, Settings};
 
@@ -33,16 +31,12 @@ struct Remote {
     probe: Probe,
     /// The condition that was last logged, and whether another cluster answered.
     logged: Option<(Condition, bool)>,
-    silence: watch::Sender<Option<Silence>>,
 }
 
 /// An endpoint for a new connection.
 pub(super) struct Candidate {
     pub(super) place: Address,
-    /// Changes, or ends, when the connection must be closed.
-    pub(super) closing: watch::Receiver<()>,
-    /// Changes in each tick in which the member is silent while another does better.
-    pub(super) silence: watch::Receiver<Option<Silence>>,
+    pub(super) carrier: Carrier,
 }
 
 impl Pool {
@@ -67,7 +61,6 @@ impl Pool {
             self.remotes.entry(url.clone()).or_insert_with(|| Remote {
                 probe: Probe::start(url.clone(), self.settings.clone()),
                 logged: None,
-                silence: watch::Sender::default(),
             });
         }
     }
@@ -79,9 +72,9 @@ impl Pool {
         let best = self.usable().map(|url| self.condition(url)).max().unwrap_or_default();
         for (url, remote) in &mut self.remotes {
             let is_foreign = self.roster.is_foreign(url);
-            remote.compare(best, self.settings.tick);
+            remote.probe.compare(best);
             if is_foreign {
-                remote.probe.close_connections();
+                remote.probe.reset_connections();
             }
             remote.log_change(&url.place, is_foreign);
         }
@@ -123,30 +116,13 @@ impl Pool {
         }
         let candidate = |url: &Url| Candidate {
             place: url.place.clone(),
-            closing: self.remotes[url].probe.closing(),
-            silence: self.remotes[url].silence.subscribe(),
+            carrier: self.remotes[url].probe.carrier(),
         };
         urls.into_iter().map(candidate).collect()
     }
 }
 
 impl Remote {
-    /// A member that cannot serve knows its clients' calls, so it only learns that they can move.
-    fn compare(&mut self, best: Condition, tick: Duration) {
-        self.probe.fitness.compare(best);
-        let Probe { fitness, report, .. } = &self.probe;
-        self.probe.tell(best == Condition::Fit && fitness.has_long_been_worse());
-        if fitness.condition() == Condition::Learner && fitness.is_abandoned() {
-            self.probe.close_connections();
-        }
-        let silence = |ticks| Silence { duration: ticks * tick, told: report.told.clone() };
-        let silence = fitness.abandoned_silence().map(silence);
-        self.silence.send_if_modified(|known| {
-            *known = silence;
-            known.is_some()
-        });
-    }
-
     fn log_change(&mut self, address: &Address, is_foreign: bool) {
         let Probe { fitness, report, .. } = &self.probe;
         let state = Some((fitness.condition(), is_foreign));
