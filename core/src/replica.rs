@@ -28,7 +28,7 @@ mod outgoing;
 mod parted_logs;
 mod proposals;
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -89,8 +89,8 @@ pub struct Replica {
     proposes_from: Time,
     /// The deadline of the proposal that comes next.
     next_deadline: Option<(RequestId, Time)>,
-    /// Those of `proposals` whose callers have gone.
-    withdrawn: BTreeSet<RequestId>,
+    /// When the log last finished a sync.
+    synced_at: Time,
     forwarded: ForwardedProposals,
     /// When each member was last heard from.
     heard: BTreeMap<MemberId, Time>,
@@ -164,7 +164,7 @@ impl Replica {
             proposals: Vec::new(),
             proposes_from: Time::ZERO,
             next_deadline: None,
-            withdrawn: BTreeSet::new(),
+            synced_at: Time::ZERO,
             forwarded: ForwardedProposals::default(),
             heard: BTreeMap::new(),
             election_timeout,
@@ -312,6 +312,7 @@ impl Replica {
         if number > self.unsynced.emitted() {
             return Err(StorageFault::new(format!("batch {number} was never emitted")));
         }
+        self.synced_at = self.now;
         let (batches, messages) = self.unsynced.handle_persisted(number);
         if batches.len() > 1 {
             crate::probe!("several batches written at once");
@@ -349,6 +350,7 @@ impl Replica {
 
     fn on_tick(&mut self) {
         self.next_tick += self.tick;
+        self.expire_proposals();
         self.waiting.on_tick(self.tick);
         if self.stands_first {
             self.node.forget_campaign();

@@ -192,6 +192,11 @@ impl UnsyncedBatches {
         self.owed.is_empty()
     }
 
+    /// Since when the oldest batch waits for the disk.
+    pub(crate) fn waits_since(&self) -> Option<Time> {
+        self.oldest().map(|(_, since)| since)
+    }
+
     /// Whether a snapshot is being installed.
     pub(crate) fn is_installing(&self) -> bool {
         self.owed.iter().any(|batch| batch.snapshot.is_some())

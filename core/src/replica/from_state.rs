@@ -15,7 +15,15 @@ impl Replica {
             ToReplica::Propose { id, data, kind, in_term, may_forward } => {
                 let named = self.next_deadline.take().filter(|(named, _)| *named == id);
                 let deadline = named.map(|(_, at)| at);
-                self.proposals.push(Proposal { id, data, kind, in_term, may_forward, deadline });
+                self.proposals.push(Proposal {
+                    id,
+                    data,
+                    kind,
+                    in_term,
+                    may_forward,
+                    deadline,
+                    is_withdrawn: false,
+                });
             }
             ToReplica::Deadline { id, at } => self.next_deadline = Some((id, at)),
             ToReplica::Barrier { context } => self.handle_barrier(context),
@@ -37,8 +45,7 @@ impl Replica {
             ToReplica::Paused { is_paused } => {
                 self.fitness.iter_mut().for_each(|fitness| fitness.is_paused = is_paused);
             }
-            ToReplica::Withdraw { .. } if self.proposals.is_empty() => {}
-            ToReplica::Withdraw { id } => _ = self.withdrawn.insert(id),
+            ToReplica::Withdraw { id } => self.withdraw(id),
             ToReplica::Published { members } => self.node.note_published(members),
             ToReplica::PauseReplication { to, in_term } => {
                 let is_meant = self.role.is_leader && self.role.term == in_term;

@@ -26,6 +26,8 @@ pub(super) struct Proposal {
     pub(super) may_forward: bool,
     /// When its call may fail. It must not enter the log from then on.
     pub(super) deadline: Option<Time>,
+    /// Whether its caller has gone.
+    pub(super) is_withdrawn: bool,
 }
 
 /// Forwarded messages with proposals of other members. What exceeds the limit is dropped, and times
@@ -68,6 +70,8 @@ impl ForwardedProposals {
 
 /// Divisor of the election timeout: the shortest pause in which callers may have given up.
 const PAUSE_PART: u32 = 2;
+/// Divisor of the heartbeat interval: a sync that takes longer may hang.
+const SYNC_PART: u32 = 10;
 
 impl Replica {
     /// Advances the clock, never backwards. The callers of writes from before a pause may have
@@ -83,10 +87,29 @@ impl Replica {
 
     /// Whether this member's own proposals must wait.
     pub(super) fn holds_proposals(&self) -> bool {
-        self.node.is_handing_over() || self.now < self.proposes_from
+        self.node.is_handing_over() || self.now < self.proposes_from || self.waits_for_sync()
     }
 
-    /// Proposes everything that waits as one message, unless leadership is being handed over.
+    /// A member answers a write only when its own disk has it. If that disk hangs, the write would
+    /// happen and yet time out, and a client that repeats it would write twice.
+    fn waits_for_sync(&self) -> bool {
+        let since = self.unsynced.waits_since().filter(|_| self.leader_clock.is_some());
+        since
+            .is_some_and(|since| self.now.since(since.max(self.synced_at)) >= self.tick / SYNC_PART)
+    }
+
+    pub(super) fn withdraw(&mut self, id: RequestId) {
+        if let Some(proposal) = self.proposals.iter_mut().rfind(|it| it.id == id) {
+            proposal.is_withdrawn = true;
+        }
+    }
+
+    /// An expired proposal needs no report, because its call times out by itself.
+    pub(super) fn expire_proposals(&mut self) {
+        self.proposals.retain(|p| p.deadline.is_none_or(|deadline| self.now < deadline));
+    }
+
+    /// Proposes everything that need not wait, as one message.
     pub(super) fn flush_proposals(&mut self) {
         if self.node.is_handing_over() {
             return;
@@ -97,14 +120,10 @@ impl Replica {
         if self.proposals.is_empty() || self.holds_proposals() {
             return;
         }
-        // An expired proposal needs no report, because its call times out by itself.
-        self.proposals.retain(|p| p.deadline.is_none_or(|deadline| self.now < deadline));
+        self.expire_proposals();
         let role = self.node.role();
-        let withdrawn = core::mem::take(&mut self.withdrawn);
         let may_go = |p: &Proposal| {
-            p.in_term == role.term
-                && (p.may_forward || role.is_leader)
-                && !withdrawn.contains(&p.id)
+            p.in_term == role.term && (p.may_forward || role.is_leader) && !p.is_withdrawn
         };
         let (wanted, mut refused): (Vec<_>, Vec<_>) = self.proposals.drain(..).partition(may_go);
         let is_change = |p: &Proposal| p.kind != EntryKind::Normal;

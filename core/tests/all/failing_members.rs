@@ -161,6 +161,24 @@ fn write_from_before_a_pause_waits_until_its_caller_can_have_withdrawn_it() {
     assert_eq!(net.member(leader).durable.last(), before.next());
 }
 
+#[test]
+fn member_whose_disk_hangs_passes_on_no_write_that_it_cannot_answer() {
+    for is_leader in [false, true] {
+        let (mut net, leader) = Net::led(3, |config| config.expires_proposals = true);
+        let (hung, other) = (if is_leader { leader } else { leader % 3 + 1 }, (leader + 1) % 3 + 1);
+        net.member(hung).hangs = true;
+        net.submit(leader, 1, "before");
+        net.run(2);
+        let before = net.member(other).durable.last();
+        net.submit(hung, 2, "held");
+        net.run(1);
+        assert_eq!(net.member(other).durable.last(), before);
+        net.member(hung).hangs = false;
+        net.run(1);
+        assert_eq!(net.member(other).durable.last(), before.next());
+    }
+}
+
 /// Whether a put takes effect that a follower forwards to its leader with this delay.
 fn late_put_takes_effect(delay_ms: u64, deadline_ms: Option<u64>, leader_knows: bool) -> bool {
     let mut cluster = led(3, |it| it.expires_proposals = leader_knows || it.member != IDS[0]);

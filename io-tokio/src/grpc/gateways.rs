@@ -1,4 +1,4 @@
-//! Speaks with `quorate gateway` and the long-running tools, in the metadata of their health checks.
+//! Speaks with `quorate gateway` and the long-running tools, in the metadata of health checks.
 //!
 //! ```text
 //!   gateway -- these are my connections; another member serves, or not --> member

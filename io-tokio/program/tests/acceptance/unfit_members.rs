@@ -15,7 +15,7 @@ use crate::hung_disk::start_with_hang_files;
 use crate::support::api::leader_of;
 use crate::support::ctl::Ctl;
 use crate::support::following::Following;
-use crate::support::wire::Exchange;
+use crate::support::wire::{Exchange, SILENCE};
 use crate::support::{Cluster, Member, Options, assert_eventually, require_quorate, wait_for};
 
 const PENDING: &str = "etcd_server_proposals_pending";
@@ -87,18 +87,16 @@ fn member_with_a_hung_disk_sends_away_only_clients_that_can_go() {
     assert_eq!((refusal.code(), refusal.message()), expected);
     assert_eq!(read(true).unwrap().count, 0);
     api.status().unwrap();
-
-    // As in etcd, the writes of these clients are passed on to the leader.
-    let _one_endpoint = ctl.at(member.url()).follow(&["put", "one", "value"]);
-    let _unknown = Exchange::start(member.client, "POST /v3/kv/put", "", br#"{"key":"dHdv"}"#);
-    for key in ["one", "two"] {
-        wait_for(key, || {
-            cluster.members[leader].api().get_at(key, 0).is_ok_and(|it| it.count == 1)
-        });
-    }
     assert_eq!(health_within(member, "10S"), ServingStatus::NotServing);
+
+    // As in etcd, the writes of these clients wait for the disk.
+    let one_endpoint = ctl.at(member.url()).follow(&["put", "one", "1", "--command-timeout=1m"]);
+    let mut unknown = Exchange::start(member.client, "POST /v3/kv/put", "", br#"{"key":"dHdv"}"#);
+    assert_eq!(unknown.code(SILENCE), None);
+    assert_eq!(cluster.members[leader].api().get_at("two", 0).unwrap().count, 0);
     fs::remove_file(hang_file).unwrap();
     assert_eq!(health_within(member, "2M"), ServingStatus::Serving, "a patient check waits");
+    assert_eq!((one_endpoint.next_lines(1), unknown.status()), (vec!["OK".to_owned()], 200));
     api.put_until_acked("idle", b"new");
     assert_eq!(next_event(&idle), ["PUT", "idle", "new"]);
 }
