@@ -165,3 +165,26 @@ fn old_copy_applies_no_entry_that_was_replaced_since() {
         assert_eq!(words, [false, true], "{lost} {kept}");
     }
 }
+
+#[test]
+fn heartbeat_without_the_entrys_term_commits_only_an_entry_of_the_leaders_own() {
+    for terms_later in [0, 1] {
+        let (mut net, leader) = Net::led(3, |_| {});
+        let follower = leader % 3 + 1;
+        // The follower gets the entry, and the leader no acknowledgement.
+        net.cut.extend((1..=3).map(|id| (id, leader)));
+        net.submit(leader, 1, "doubtful");
+        net.settle();
+        let heartbeat = Message {
+            r#type: MessageType::MsgHeartbeat as i32,
+            from: leader,
+            to: follower,
+            term: net.member(leader).role.term.get() + terms_later,
+            commit: net.member(follower).durable.last().get(),
+            ..Message::default()
+        };
+        net.inject(follower, heartbeat);
+        net.settle();
+        assert_eq!(has(&mut net, follower, "doubtful"), terms_later == 0);
+    }
+}
