@@ -12,8 +12,8 @@
 //!
 //! Invariants
 //! - A connection goes to one member until either side closes it, or until that member is silent
-//!   while another does better ([`connection`]). A living member that cannot serve sends its
-//!   clients away itself.
+//!   while another does better. Then both sides are reset. A living member that cannot serve sends
+//!   its clients away itself.
 //! - If no member can be reached, connections are closed.
 //! - At most `CONNECTIONS_MAX` connections are forwarded at a time; others wait in the system's
 //!   backlog.
