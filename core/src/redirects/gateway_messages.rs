@@ -1,4 +1,4 @@
-//! What a gateway and a member tell each other with each health check, because a silent member
+//! A gateway and a member exchange these messages with each health check, because a silent member
 //! cannot be asked. A connection is named by the port from which it comes.
 //!
 //! ```text

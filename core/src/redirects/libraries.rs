@@ -1,4 +1,4 @@
-//! What client libraries do when they are sent away, and what the end of a connection costs them.
+//! Client libraries react differently to a refusal, and to the end of a connection.
 
 use super::Kind;
 use crate::time::Duration;
@@ -46,7 +46,7 @@ impl Library {
     }
 }
 
-/// What a client may lose if its streams end without a warning, from the least to the most.
+/// A client's loss if its streams end without a warning, from the least to the most.
 ///
 /// Members send these numbers to gateways.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

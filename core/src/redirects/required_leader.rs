@@ -1,8 +1,8 @@
-//! When a call that requires a leader, by the metadata `hasleader`, fails for lack of one.
+//! Decides when a call with the metadata `hasleader` fails for lack of a leader.
 
 use crate::member::Facts;
 
-/// What a call needs its leader for.
+/// The purpose for which a call needs a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderNeed {
     /// The leader answers these also for a member that gets no entries. The clients for Go and Java

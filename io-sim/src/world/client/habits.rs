@@ -30,7 +30,7 @@ pub(super) enum Route {
     AllEndpoints,
 }
 
-/// What one client does.
+/// One client's library, and its way to the members.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Habits {
     pub(super) library: Library,

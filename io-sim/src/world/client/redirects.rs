@@ -39,7 +39,7 @@ pub(in crate::world) struct Attempts {
     pub(super) connection: u64,
 }
 
-/// What one process knows of the clients that it may send away.
+/// One process's record of the clients that it may send away.
 #[derive(Default)]
 pub(super) struct Screen {
     redirects: Redirects,

@@ -17,7 +17,7 @@ use super::Checked;
 use super::table::{Effect, REST_MIN, Span};
 use super::truth::Truth;
 
-/// What a leader has heard from a follower in its term.
+/// A follower's answers to its leader in the present term.
 #[derive(Clone, Copy, Debug, Default)]
 struct Follower {
     heard_at: Time,

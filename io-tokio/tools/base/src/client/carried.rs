@@ -35,7 +35,7 @@ impl Trouble {
     }
 }
 
-/// What the probes of one endpoint tell its member.
+/// The facts that the probes of one endpoint tell its member.
 #[derive(Debug, Default)]
 pub(crate) struct Word {
     pub(crate) has_better_member: bool,
