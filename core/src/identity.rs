@@ -7,6 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 
+use crate::evidence::LogState;
+
 /// A data directory's random ID, and the IDs of the directories that it has met. A member keeps it
 /// beside its log, and shows it to its peers. That of a peer is untrusted.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -27,6 +29,9 @@ pub struct Identity {
     /// start sets it anew.
     #[prost(uint64, tag = "6")]
     pub(crate) committed: u64,
+    /// The member's log at the moment at which it shows this record. It is never stored.
+    #[prost(message, optional, tag = "7")]
+    pub(crate) log: Option<LogState>,
 }
 
 impl Identity {

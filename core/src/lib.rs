@@ -150,6 +150,8 @@ pub mod probes;
 #[doc(hidden)]
 pub mod recording;
 #[cfg(feature = "internal")]
+pub mod recovery;
+#[cfg(feature = "internal")]
 pub mod redirects;
 #[doc(hidden)]
 pub mod released;
@@ -174,6 +176,7 @@ pub mod watch;
 
 mod alarm;
 mod apply;
+mod evidence;
 mod identity;
 mod invariants;
 mod lease_ids;

@@ -16,6 +16,7 @@
 //!
 //! See etcd v3.7.1 `server/etcdserver/raft.go`
 
+mod announcements;
 mod expiry;
 mod failover;
 mod fitness;
@@ -27,6 +28,7 @@ mod lost_data;
 mod outgoing;
 mod parted_logs;
 mod proposals;
+mod required_entry;
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
@@ -37,7 +39,9 @@ use quorate_proto::raftpb::{self, MessageType};
 use self::leadership::Leadership;
 use self::lost_data::Waiting;
 use self::proposals::{ForwardedProposals, Proposal};
+use self::required_entry::RequiredEntry;
 use crate::error::StorageFault;
+use crate::evidence::LogPosition;
 use crate::ids::{LogIndex, MemberId, RequestId, Term};
 use crate::input::{Followers, Role};
 use crate::machine::Machine;
@@ -57,6 +61,7 @@ use crate::raft::priorities::Priorities;
 use crate::raft::read_quorum::ReadQuorum;
 use crate::raft::unapplied::Backlog;
 use crate::raft::unsynced::{UnsyncedBatch, UnsyncedBatches};
+use crate::schema::origin::Origin;
 use crate::storage::{LogContents, SnapshotMetadata};
 use crate::time::{Duration, Time, Wake};
 
@@ -107,6 +112,9 @@ pub struct Replica {
     /// Whether `State` waits for a snapshot to replace it.
     wants_snapshot: bool,
     waiting: Waiting,
+    required: RequiredEntry,
+    /// The end of the log as `State` knows it, while there is no leader.
+    announced_end: Option<LogPosition>,
     /// See [`Config::stands_first`]; it ends with the first election.
     pub(crate) stands_first: bool,
     /// The members that run etcd.
@@ -116,6 +124,21 @@ pub struct Replica {
     is_removed: bool,
     is_halted: bool,
     outputs: VecDeque<ReplicaOutput>,
+}
+
+fn open_node(
+    config: &Config,
+    stored: &SnapshotMetadata,
+    log: LogContents,
+) -> Result<Node, StorageFault> {
+    let is_from_etcd = config.log_is_from_etcd || !config.etcd_members.is_empty();
+    // etcd and earlier releases would apply such an entry without effect.
+    let raises_revision = log.entries.iter().any(Origin::raises_revision);
+    let mut node = Node::open(config, stored, log)?;
+    if config.newcomers_need_snapshot || is_from_etcd || raises_revision {
+        node.withhold_first_entry();
+    }
+    Ok(node)
 }
 
 impl Replica {
@@ -129,11 +152,7 @@ impl Replica {
         now: Time,
     ) -> Result<Self, StorageFault> {
         config.check()?;
-        let mut node = Node::open(config, &stored, log)?;
-        let is_from_etcd = config.log_is_from_etcd || !config.etcd_members.is_empty();
-        if config.newcomers_need_snapshot || is_from_etcd {
-            node.withhold_first_entry();
-        }
+        let node = open_node(config, &stored, log)?;
         let snapshot = node.purged();
         let Config { heartbeat_interval: tick, election_timeout, append_delay, .. } = *config;
         let replica = Self {
@@ -179,6 +198,8 @@ impl Replica {
             pinned: Pinned::default(),
             wants_snapshot: false,
             waiting: Waiting::new(config),
+            required: RequiredEntry::default(),
+            announced_end: None,
             stands_first: config.stands_first,
             etcd_members: config.etcd_members.clone(),
             removal_grace: None,
@@ -224,6 +245,9 @@ impl Replica {
             ReplicaInput::NeverServed => self.node.note_never_served(),
             ReplicaInput::DirectoryReplaced => self.node.note_directory_replaced(),
             ReplicaInput::HoldCampaign { is_held } => self.waiting.is_held = is_held,
+            ReplicaInput::RequireEntry { holder, term, index } => {
+                self.required = RequiredEntry { holder, position: LogPosition::new(term, index) };
+            }
             ReplicaInput::EtcdMembers { members } => {
                 if !members.is_empty() {
                     self.node.withhold_first_entry();
@@ -255,6 +279,9 @@ impl Replica {
 
     fn handle_peer(&mut self, from: MemberId, message: raftpb::Message) {
         let term = Term(message.term);
+        if self.node.role().leader == Some(from) {
+            self.leadership.silent_ticks = 0;
+        }
         if self.handle_parted_log(from, &message) || self.handle_lost_data_message(from, &message) {
             // Raft does not get this message, but its sender is not silent.
             return self.note_heard(from, term);
@@ -262,7 +289,7 @@ impl Replica {
         if self.node.has_member(from) {
             self.heard.insert(from, self.now);
         }
-        if self.intercept(from, &message) {
+        if self.asks_vote_in_vain(&message) || self.intercept(from, &message) {
             return;
         }
         self.read_hints(from, &message);
@@ -345,6 +372,7 @@ impl Replica {
             && !self.unsynced.is_installing()
             && !self.wants_snapshot
             && !self.waits_for_data()
+            && self.may_be_elected(self.node.log_end())
             && (!self.node.is_sole_voter() || is_written())
     }
 
@@ -379,16 +407,6 @@ impl Replica {
 
     fn runs_etcd(&self, member: MemberId) -> bool {
         self.etcd_members.contains(&member)
-    }
-
-    /// Reports the active and in-sync followers, if they changed.
-    fn announce_followers(&mut self) {
-        let is_heard = |member| self.has_heard(member);
-        let followers = self.node.followers(is_heard);
-        if followers != self.followers {
-            self.followers = followers.clone();
-            self.tell_state(ToState::Followers(followers));
-        }
     }
 
     /// Refills the empty output queue.
@@ -466,39 +484,6 @@ impl Replica {
             entries: core::mem::take(&mut work.entries),
             snapshot: work.snapshot.take(),
         })
-    }
-
-    fn announce_role(&mut self, why: &'static str) {
-        let (before, role) = (self.role, self.node.role());
-        if role == before {
-            return;
-        }
-        self.end_batches();
-        self.role = role;
-        if let Some(priorities) = &mut self.priorities {
-            priorities.handle_role(self.now, |id| self.node.has_member(id));
-        }
-        self.paused.forget();
-        self.fitness.iter_mut().for_each(Fitness::forget_leader);
-        self.read_quorum.forget();
-        self.note_role(before, why);
-        self.announce_election(before);
-        self.tell_state(ToState::Role(role));
-        self.announce_election_end();
-        for context in self.barriers.take_lost() {
-            if before.is_leader {
-                crate::probe!("leader deposed with a read waiting");
-            }
-            self.tell_state(ToState::BarrierLost { context });
-        }
-    }
-
-    fn announce_commit(&mut self) {
-        let index = self.node.committed();
-        if index > self.announced_commit {
-            self.announced_commit = index;
-            self.tell_state(ToState::CommitIndex { index });
-        }
     }
 
     fn pointers(&self) -> Pointers {

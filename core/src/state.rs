@@ -61,6 +61,7 @@ use crate::apply::ReplicatedState;
 use crate::auth::AuthInfo;
 use crate::counters::Counters;
 use crate::error::{Refusal, StorageFault};
+use crate::evidence::LogPosition;
 use crate::ids::{LogIndex, MemberId, RequestId, Revision, Token};
 use crate::input::{Followers, Memory, Role};
 use crate::machine::Machine;
@@ -108,6 +109,8 @@ pub struct State {
     config: Config,
     now: Time,
     role: Role,
+    /// The last entry of the log, while there is no leader.
+    log_end: Option<LogPosition>,
     committed: LogIndex,
     replicated: ReplicatedState,
     hub: Hub,
@@ -189,6 +192,7 @@ impl State {
             config: config.clone(),
             now,
             role: Role::default(),
+            log_end: None,
             committed: replicated.progress.metadata.index,
             published_facts: Arc::default(),
             published_members: Vec::new(),
@@ -320,6 +324,10 @@ impl State {
                 self.facts.is_electing = is_under_way;
                 self.applied_batch.has_new_view = true;
             }
+            ToState::LogEnd { term, index } => {
+                self.log_end = Some(LogPosition::new(term, index));
+                self.applied_batch.has_new_view = true;
+            }
             ToState::Followers(followers) => {
                 self.followers = followers;
                 self.announcer.on_facts();
@@ -335,6 +343,7 @@ impl State {
         let before = core::mem::replace(&mut self.role, role);
         self.applied_batch.has_new_view = true;
         self.hub.set_term(role.term);
+        self.log_end.take_if(|_| role.leader.is_some());
         if !role.is_leader || role.term != before.term {
             self.replicated.leases.demote();
             self.confirmed = None;

@@ -168,8 +168,9 @@ impl Bootstrap {
 /// The machine of a process that begins, with the record of its directory if there is one.
 pub(crate) fn new_life(settings: &Settings, stored: Option<Identity>) -> Arc<SharedLife> {
     let mut autopilot = settings.autopilot.clone();
-    // Without --join, only the status needs the name.
+    // A member without --join needs these, too.
     autopilot.name.clone_from(&settings.name);
+    autopilot.election_timeout = settings.election_timeout;
     SharedLife::new(Life::new(autopilot, stored, rand::random()))
 }
 

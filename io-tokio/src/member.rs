@@ -32,6 +32,7 @@ use quorate_core::ids::{LogIndex, MemberId};
 use quorate_core::member::{Config, Replica, State};
 use quorate_core::membership::MemberRecord;
 use quorate_core::memory_budget::MemoryBudget;
+use quorate_core::recovery::Revisions;
 use quorate_core::rows_awaiting_snapshot;
 use quorate_core::schema::layout::allows_segments;
 use quorate_core::schema::stored_metadata;
@@ -84,6 +85,8 @@ pub(crate) struct Opening {
     pub(crate) segment_bytes: Option<u64>,
     /// See [`Config::stands_first`].
     pub(crate) stands_first: bool,
+    /// Whether `cluster recover` has asked for this run, rather than `--force-new-cluster`.
+    pub(crate) is_recovered_by_call: bool,
     /// Connects the backup's thread with its gRPC service.
     pub(crate) backup_control: backup::Control,
     /// Connects the member with the pages that answer before it serves.
@@ -177,13 +180,16 @@ pub(crate) fn open_at(
     let end = prepared.panic_reporter("backup");
     let running = prepared.start(runtime).map_err(fault)?;
     let core = running.core.clone();
-    let backup = backup.map(|it| it.start(core.clone(), Arc::clone(metrics), runtime.clone(), end));
+    let host = backup_host(settings, dialer, &life);
+    let start =
+        |it: backup::Service| it.start(core.clone(), host, Arc::clone(metrics), runtime, end);
+    let backup = backup.map(start);
     let snapshots = CoreSnapshots { core: core.clone(), life: Arc::clone(&life) };
     let inbound = peers.attach(Arc::new(core.clone()), Arc::new(snapshots));
     let rejoins = settings.has_join().then_some(life);
     let checks = others.run(task, losses, core.clone());
     let stopped = runtime.spawn(background::catch_task("life", checks));
-    let ended = until_end(running.fatal(), stopped, dir.member().to_owned(), rejoins);
+    let ended = until_end(running.fatal(), stopped, core.clone(), dir.member().to_owned(), rejoins);
     let ended = Box::pin(read_errors.passed_or(core.clone(), ended));
     let backup = backup.transpose().map_err(|error| format!("cannot start a thread: {error}"))?;
     let opening = opening.clone();
@@ -211,6 +217,7 @@ fn close(mut running: Running, backup: Option<backup::Running>, dir: DataDir, wi
 async fn until_end(
     fatal: impl Future<Output = Fatal>,
     stopped: JoinHandle<Option<Diverged>>,
+    core: CoreHandle,
     folder: PathBuf,
     rejoins: Option<Arc<SharedLife>>,
 ) -> Stopped {
@@ -234,10 +241,9 @@ async fn until_end(
     if !is_lasting {
         return Stopped::OtherHistory(advice);
     }
+    core.close_clients();
     let file = OtherHistory::within(&folder);
-    if let Err(fault) = file.create(&advice) {
-        warn!(error = fault.what, "cannot note that this member must not start again");
-    }
+    sick_disk::note_other_history(&file, &advice).await;
     Stopped::OtherHistory(file.with_way_back(&advice))
 }
 
@@ -254,14 +260,24 @@ fn prepare_loops(
     }
 }
 
+fn backup_host(settings: &Settings, dialer: &Dialer, life: &Arc<SharedLife>) -> backup::Host {
+    backup::Host {
+        addresses: settings.addresses(),
+        dialer: dialer.clone(),
+        life: Arc::clone(life),
+        restore: settings.restore.as_ref().map(|restore| restore.request),
+    }
+}
+
 /// Makes this member the whole cluster.
 fn force_alone(
     config: &Config,
     found: &mut Recovered,
     log: &mut LogContents,
+    revisions: Revisions,
 ) -> Result<(), String> {
     let stored = (&found.stored, Arc::clone(&found.snapshot));
-    let plan = force_new_cluster::Plan::of(config, stored, log)?;
+    let plan = force_new_cluster::Plan::with_revisions(config, stored, log, revisions)?;
     warn!(plan = plan.describe(config.member), "forcing a new cluster");
     plan.carry_out(&mut found.log_writer, log).map_err(|fault| fault.what)
 }

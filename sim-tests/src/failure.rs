@@ -147,13 +147,7 @@ pub fn check_schedule<S: Scenario>(
         return (first, None);
     }
     // Oracles only observe: a run with the same trace would get the same verdicts.
-    let second = match first.limit() {
-        None => schedule.clone().run(S::factory(), (), Wanted::default()).recording,
-        // An oracle has ended the first run.
-        Some(_) => {
-            schedule.clone().run(S::factory(), S::oracles(plan), Wanted::default()).recording
-        }
-    };
+    let second = schedule.clone().run(S::factory(), (), Wanted::default()).recording;
     let failure = first.recording.divergence(&second).map(|steps| {
         let divergence = schedule.find_divergence(steps, || (S::factory(), ()));
         let text = describe_divergence(&divergence);
@@ -300,6 +294,7 @@ mod tests {
         let falsifier = Falsifier { oracles: CoreMembers::oracles(&plan), from };
         let schedule = Schedule::new(plan, Vec::new());
         let mut report = schedule.run(CoreMembers::factory(), falsifier, Wanted::default());
+        assert_eq!(report.observer.review(), report.observer.review(), "a review forgets");
         let failure = first_failure(3, &mut report).expect("the run fails");
         assert_eq!(report.violation.map(|it| it.oracle), Some(failure.oracle));
         (failure.oracle, failure.at().expect("a time") / SECOND)

@@ -22,7 +22,7 @@ impl ReplicatedState {
         let Some(limits) = changed.or_else(|| fields.repeated_limits.take()) else { return };
         (outcome.limits_version, outcome.has_new_facts) = (Some(limits.version), true);
         if limits.version > self.limits.version {
-            self.write_later(extension::row(meta::LIMITS, &limits));
+            self.write_setting(extension::row(meta::LIMITS, &limits), outcome);
             self.limits = Arc::new(limits);
         }
     }

@@ -123,6 +123,10 @@ pub(crate) struct Outcome {
     pub(crate) note: Option<Note>,
     /// The version of the limits that the entry has brought to all members.
     pub(crate) limits_version: Option<u64>,
+    /// Whether the revision has jumped, and all older ones are compacted.
+    pub(crate) has_raised_revision: bool,
+    /// New limits or a new roster, for the backup. Such a row is no part of the digest.
+    pub(crate) setting: Option<Write>,
 }
 
 impl ReplicatedState {
@@ -288,6 +292,11 @@ impl ReplicatedState {
         self.rows_due.push(row);
     }
 
+    fn write_setting(&mut self, row: Write, outcome: &mut Outcome) {
+        outcome.setting = Some(row.clone());
+        self.write_later(row);
+    }
+
     fn check_order(&self, entry: &Entry) -> Result<(), StorageFault> {
         let due = self.progress.metadata.index.next();
         if entry.index == due {
@@ -321,12 +330,12 @@ impl ReplicatedState {
         let mut outcome = self.dispatch(now, request, entry.index, reads_for(id))?;
         outcome.writes.extend(rows_of_rules);
         if let Some(origin) = origin {
-            self.begin_timeline(entry, origin);
+            self.begin_timeline(entry, origin, &mut outcome);
             outcome.result = Some(Ok(Response::Auth(pb::AuthenticateResponse::default())));
         }
         self.apply_limits(&mut own, &mut outcome);
         if let Some(roster) = own.roster.filter(|it| it.version > self.roster.version) {
-            self.write_later(extension::row(meta::ROSTER, &roster));
+            self.write_setting(extension::row(meta::ROSTER, &roster), &mut outcome);
             (self.roster, outcome.has_new_facts) = (Arc::new(roster), true);
         }
         Ok(Outcome { id: Some(id), user, ..outcome })

@@ -1,7 +1,7 @@
 //! Follows the backup's timeline through the applied entries.
 
-use super::ReplicatedState;
-use crate::ids::{ClusterId, LogIndex, Term};
+use super::{Outcome, ReplicatedState};
+use crate::ids::{ClusterId, LogIndex, Revision, Term};
 use crate::rng::mix;
 use crate::schema::origin::{Cause, Origin};
 use crate::storage::Entry;
@@ -47,10 +47,15 @@ impl ReplicatedState {
 
     /// Begins a timeline, unless the member that wanted it no longer led: the writer that it has
     /// found was then only its successor.
-    pub(super) fn begin_timeline(&mut self, entry: &Entry, origin: Origin) {
-        if origin.term == entry.term.get() {
-            (self.lineage.origin, self.lineage.since) = (origin, entry.index);
-            self.write_later(origin.row());
+    pub(super) fn begin_timeline(&mut self, entry: &Entry, origin: Origin, outcome: &mut Outcome) {
+        if origin.term != entry.term.get() {
+            return;
+        }
+        (self.lineage.origin, self.lineage.since) = (origin, entry.index);
+        self.write_later(origin.row());
+        if origin.is_raised() {
+            outcome.writes.extend(self.kv.raise(Revision(origin.first_revision)));
+            outcome.has_raised_revision = true;
         }
     }
 }

@@ -22,10 +22,11 @@ use super::contacts::{Contacts, peer_urls};
 use super::leaderless::Findings;
 use super::profile::Phase;
 use super::restoration::Restoration;
-use super::wait::{Evidence, Founding, Joining, Silence, Wait};
+use super::wait::{Founding, Joining, Silence, Trace, Wait};
 use super::{Input, LOG_INTERVAL, Output, Profile, Reply, Settings, founders, status};
 use crate::address_book::{GREETINGS_MAX, bounded};
 use crate::config::Peer;
+use crate::evidence::{self, Action, Claim, Stance, compare};
 use crate::ids::{ClusterId, MemberId};
 use crate::machine::Machine;
 use crate::rng::mix;
@@ -220,12 +221,16 @@ impl Join {
 
     /// The member that knows most of the cluster to join. Listed addresses count before others.
     fn find_cluster(&self) -> Result<Option<&Profile>, Wait> {
-        let mut running: Vec<_> = self.listed().filter(|machine| machine.has_begun()).collect();
+        let must_join = |machine: &&Profile| {
+            let relation = compare(&self.own.evidence(), &machine.evidence());
+            evidence::decide(Stance::Empty, relation, Claim::None) == Action::Join
+        };
+        let mut running: Vec<_> = self.listed().filter(must_join).collect();
         if running.is_empty() {
-            running.extend(self.contacts.profiles().filter(|machine| machine.has_begun()));
+            running.extend(self.contacts.profiles().filter(must_join));
         }
         let Some(one) = running.iter().max_by_key(|member| member.history) else { return Ok(None) };
-        let is_peer = |machine: &&Profile| machine.is_in(one.cluster, one.history);
+        let is_peer = |machine: &&Profile| machine.is_in(&one.evidence());
         if let Some(other) = running.iter().find(|member| !is_peer(member)) {
             return Err(Wait::TwoClusters { one: one.name.clone(), other: other.name.clone() });
         }
@@ -419,10 +424,9 @@ impl Join {
     /// Refuses if this machine has met a cluster, apart from these founders of the `new` one.
     fn check_no_cluster(&self, new: ClusterId, founders: &[Peer]) -> Result<(), Founding> {
         let restores = self.restores();
-        let exists =
-            |cluster, evidence| Err(Founding::ClusterExists { cluster, evidence, restores });
+        let exists = |cluster, trace| Err(Founding::ClusterExists { cluster, trace, restores });
         if let Some(former) = &self.former {
-            return exists(ClusterId(former.cluster), Evidence::FormerMembership);
+            return exists(ClusterId(former.cluster), Trace::FormerMembership);
         }
         if restores && self.are_known_members_empty() {
             return Ok(());
@@ -430,11 +434,11 @@ impl Join {
         for &(cluster, member) in self.callers.values() {
             let is_founder = cluster == new && founders.iter().any(|founder| founder.id == member);
             if !is_founder {
-                return exists(cluster, Evidence::Caller);
+                return exists(cluster, Trace::Caller);
             }
         }
         if let Phase::Empty { joins: Some(cluster), .. } = self.own.phase() {
-            return exists(cluster, Evidence::EarlierAnswer);
+            return exists(cluster, Trace::EarlierAnswer);
         }
         Ok(())
     }

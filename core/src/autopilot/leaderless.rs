@@ -6,7 +6,6 @@
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
 use core::fmt;
 
 use quorate_proto::etcdserverpb::{Member, QuorateClusterStatus};
@@ -15,7 +14,19 @@ use super::Profile;
 use super::contacts::Contacts;
 use super::founders::natural_order;
 use super::status::{cause_of_silence, label};
+use crate::evidence::{Action, Claim, Relation, Stance, compare, decide};
 use crate::ids::MemberId;
+
+/// The data that an operator is willing to give up for a recovery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Force {
+    /// Only that of machines which have shown that they have lost it.
+    No,
+    /// Also that of silent machines, and that in the backup.
+    OverSilence,
+    /// Also that of members which answer. The operator has named the member that goes on.
+    OverNewerData,
+}
 
 /// The reason why a machine sees no leader. It is displayed with its remedy, as the rest of a
 /// sentence that begins with the cluster.
@@ -41,9 +52,9 @@ pub(super) struct Findings<'a> {
 
 impl Findings<'_> {
     fn answers(&self) -> impl Iterator<Item = &Profile> {
-        let Profile { cluster, history, .. } = *self.source;
+        let cluster = self.source.evidence();
         let all = [self.own].into_iter().chain(self.contacts.profiles());
-        all.filter(move |answer| answer.is_in(cluster, history))
+        all.filter(move |answer| answer.is_in(&cluster))
     }
 
     fn answer_of(&self, member: &Member) -> Option<&Profile> {
@@ -97,10 +108,10 @@ impl Findings<'_> {
     /// The member from which a recovery loses least.
     fn newest(&self) -> Option<&Profile> {
         let votes = |answer: &Profile| self.voters().any(|voter| voter.id == answer.member);
-        let usable = self.answers().filter(|answer| answer.has_usable_data());
-        usable.max_by_key(|answer| {
-            (answer.applied, votes(answer), Reverse(natural_order(&answer.name)), answer.member)
-        })
+        let mut usable: Vec<_> = self.answers().filter(|answer| answer.has_usable_data()).collect();
+        // Members with equal data must agree on one of them.
+        usable.sort_by_key(|answer| (!votes(answer), natural_order(&answer.name), answer.member));
+        usable.into_iter().reduce(|best, other| if is_older(best, other) { other } else { best })
     }
 
     pub(super) fn condition(&self, member: &Member) -> String {
@@ -148,11 +159,14 @@ impl Findings<'_> {
     /// Adds what `cluster recover` needs to know.
     pub(super) fn complete(&self, status: &mut QuorateClusterStatus) {
         status.is_majority_lost = self.is_majority_lost();
-        status.newest_name = self.newest().map(|newest| newest.name.clone()).unwrap_or_default();
+        if let Some(newest) = self.newest() {
+            status.newest_name.clone_from(&newest.name);
+            status.newest_id = newest.member;
+        }
     }
 
     /// Checks that this member may become the only voter.
-    pub(super) fn check_recovery(&self, is_forced: bool) -> Result<(), String> {
+    pub(super) fn check_recovery(&self, force: Force) -> Result<(), String> {
         if self.own.has_leader() {
             return Err("the cluster has a leader".into());
         }
@@ -163,18 +177,43 @@ impl Findings<'_> {
         if self.led().is_some() {
             return refuse();
         }
-        if is_forced {
+        if force == Force::OverNewerData {
             return Ok(());
         }
         // Machines that return may still bring all data.
-        if !self.is_majority_lost() || self.silent_holder().is_some() {
+        let may_return = !self.is_majority_lost() || self.silent_holder().is_some();
+        if may_return && force == Force::No {
             return refuse();
         }
-        match self.newest().filter(|newest| newest.member != self.own.member) {
-            Some(newest) => Err(format!("recover {}, whose data is at least as new", newest.name)),
-            None => Ok(()),
+        if let Some(newest) = self.newest().filter(|newest| newest.member != self.own.member) {
+            return Err(format!("recover {}, whose data is at least as new", newest.name));
         }
+        self.answers().try_for_each(|other| self.check_nothing_given_up(other))
     }
+
+    /// That member may be damaged, may still be starting, or may have another history.
+    fn check_nothing_given_up(&self, other: &Profile) -> Result<(), String> {
+        let relation = compare(&self.own.evidence(), &other.evidence());
+        if decide(Stance::Recovering, relation, Claim::None) != Action::Refuse {
+            return Ok(());
+        }
+        let hindrance = match relation {
+            Relation::Forked => "it lacks others: their logs have parted".into(),
+            _ if other.defect.is_empty() => "it is not ready".into(),
+            _ => other.defect.clone(),
+        };
+        Err(format!(
+            "{} has writes that {own} lacks, but {hindrance}. To give them up, run `quorate ctl \
+             cluster recover {own} --force`",
+            other.name,
+            own = self.own.name
+        ))
+    }
+}
+
+/// Whether the other member's log has entries that count, and that this one's lacks.
+fn is_older(one: &Profile, other: &Profile) -> bool {
+    matches!(compare(&one.evidence(), &other.evidence()), Relation::Behind | Relation::Shorter)
 }
 
 impl fmt::Display for Advice {

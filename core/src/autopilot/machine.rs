@@ -25,10 +25,11 @@ use super::plan::{Action, Plan};
 use super::profile::Defect;
 use super::retirement::Requests;
 use super::{
-    FormerCluster, Input, LOG_INTERVAL, Output, Profile, Reply, Settings, VOTERS_MAX, copies,
-    status,
+    Force, FormerCluster, Input, LOG_INTERVAL, Output, Profile, Reply, Settings, VOTERS_MAX,
+    copies, status,
 };
 use crate::address_book::{GREETINGS_MAX, bounded};
+use crate::evidence::LogState;
 use crate::ids::{LogIndex, MemberId, RequestId};
 use crate::machine::Machine;
 use crate::member::{Facts, Step};
@@ -48,6 +49,8 @@ const LAST_CALLS_MIN: Duration = Duration::from_secs(1);
 pub struct Autopilot {
     settings: Settings,
     facts: Arc<Facts>,
+    /// `None` if the shell does not tell the log.
+    log: Option<LogState>,
     /// The number of entries that add the founders, until a leader is seen.
     founders: Option<LogIndex>,
     opened_at: Time,
@@ -61,6 +64,8 @@ pub struct Autopilot {
     health: BTreeMap<u64, Health>,
     /// The spares that stay although they are silent.
     kept_spares: Vec<MemberId>,
+    /// The reason why this member votes for none of the others, if it has one.
+    missing_writes: Option<String>,
     /// The number of voters that a client wants, and when it said so.
     resize: Option<(u32, Time)>,
     retirements: Requests,
@@ -102,6 +107,8 @@ impl Autopilot {
             callers: BTreeMap::new(),
             health: BTreeMap::new(),
             kept_spares: Vec::new(),
+            missing_writes: None,
+            log: None,
             resize: None,
             retirements: Requests::default(),
             leaving_since: None,
@@ -111,6 +118,11 @@ impl Autopilot {
             explains_at: now + FRESH_MIN,
             outputs: VecDeque::new(),
         }
+    }
+
+    /// Adds the member's log as it was opened, so that a recovery can compare it.
+    pub(crate) fn with_log(self, log: LogState) -> Self {
+        Self { log: Some(log), ..self }
     }
 
     /// Whether the member runs with `--join`.
@@ -123,10 +135,15 @@ impl Autopilot {
         self.is_on() && !self.is_located
     }
 
-    /// Names the spares that must not be removed for their silence. If this member is an old copy,
-    /// they may be voters by now.
-    pub(crate) fn keep_spares(&mut self, spares: impl Iterator<Item = MemberId>) {
-        self.kept_spares = spares.collect();
+    /// Takes the findings of the check of histories. The `unchecked` spares must not be removed for
+    /// their silence: if this member is an old copy, they may be voters by now.
+    pub(crate) fn follow_check(
+        &mut self,
+        unchecked: impl Iterator<Item = MemberId>,
+        missing_writes: Option<String>,
+    ) {
+        self.kept_spares = unchecked.collect();
+        self.missing_writes = missing_writes;
     }
 
     /// Takes the facts of the member's newest view. Call it before each other method.
@@ -146,6 +163,7 @@ impl Autopilot {
         self.founders.take_if(|last| role.leader.is_some() || facts.committed > *last);
         self.resize.take_if(|(voters, _)| *voters == facts.roster.voters);
         self.retirements.drop_fulfilled(&facts.roster);
+        self.log.iter_mut().for_each(|log| facts.update(log));
         self.facts = facts;
     }
 
@@ -174,7 +192,8 @@ impl Autopilot {
         }
         let own = &self.describe(now);
         if !own.has_leader() {
-            return status::without_leader(facts, &Findings { own, source: own, contacts });
+            let findings = Findings { own, source: own, contacts };
+            return status::without_leader(facts, &findings, self.missing_writes.as_ref());
         }
         let next = if self.is_on() {
             "has no status from the leader, which is new or runs without --join"
@@ -199,12 +218,12 @@ impl Autopilot {
     }
 
     /// Checks that this member may become the only voter.
-    pub(crate) fn check_recovery(&self, now: Time, is_forced: bool) -> Result<(), String> {
+    pub(crate) fn check_recovery(&self, now: Time, force: Force) -> Result<(), String> {
         let own = &self.describe(now);
         if !own.has_leader() && !self.contacts.has_tried(&self.targets()) {
             return Err("this member is still asking the others".into());
         }
-        Findings { own, source: own, contacts: &self.contacts }.check_recovery(is_forced)
+        Findings { own, source: own, contacts: &self.contacts }.check_recovery(force)
     }
 
     /// Asks the leader for that number of voters. The facts show when it is in force; until then,
@@ -221,8 +240,8 @@ impl Autopilot {
         Ok(())
     }
 
-    /// Asks the leader to retire the machine of that name, or to admit it again. The caller repeats
-    /// the request until the roster shows it.
+    /// Asks the leader to retire the machine of that name, or to admit it again. A member's ID in
+    /// hex retires only that member. The caller repeats the request until the roster shows it.
     ///
     /// # Errors
     /// Says why that cannot be done now.
@@ -327,6 +346,7 @@ impl Autopilot {
             is_open_to_all: self.settings.is_open_to_all,
             history: facts.history.first_entry,
             timeline: facts.timeline,
+            log: self.log,
             addresses: self.settings.addresses.clone(),
             ..Profile::default()
         }

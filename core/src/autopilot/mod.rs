@@ -38,6 +38,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 pub use join::{FormerCluster, Join};
+#[cfg(not(feature = "internal"))]
+use leaderless::Force;
+#[cfg(feature = "internal")]
+pub use leaderless::Force;
 pub use machine::Autopilot;
 pub use profile::{Profile, Reply};
 #[cfg(feature = "internal")]

@@ -9,9 +9,11 @@ use prost::Message;
 use quorate_proto::etcdserverpb as pb;
 
 use super::founders::have_founded;
+use crate::evidence::{Evidence, LogState, Relation, compare, legacy};
 use crate::identity::Identity;
-use crate::ids::{ClusterId, MemberId};
+use crate::ids::{ClusterId, LogIndex, MemberId};
 use crate::member::{Facts, Roster};
+use crate::start::HistoryId;
 
 /// How far a machine has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,6 +143,9 @@ pub struct Profile {
     /// The progress of its restore in words, if it founds the cluster from a backup.
     #[prost(string, tag = "26")]
     pub(super) restoration: String,
+    /// Its log. Earlier releases tell only `applied`.
+    #[prost(message, optional, tag = "27")]
+    pub(super) log: Option<LogState>,
 }
 
 /// The outcome of a question at one address.
@@ -208,19 +213,35 @@ impl Profile {
         self.is_open && self.cluster == cluster.get() && self.member == member.get()
     }
 
-    /// Whether it runs as a member of that cluster, and of no other history.
-    pub(super) const fn is_in(&self, cluster: u64, history: u64) -> bool {
-        let differs = self.history != history && self.history != 0 && history != 0;
-        self.is_open && self.cluster == cluster && !differs
+    /// Its evidence. The only voter's own check has the rules for its members.
+    pub(super) fn evidence(&self) -> Evidence<'static> {
+        if !self.is_open {
+            return Evidence::default();
+        }
+        let of_earlier_release = || legacy::log(LogIndex(self.applied), self.identity.as_ref());
+        Evidence {
+            cluster: ClusterId(self.cluster),
+            member: MemberId(self.member),
+            origin: HistoryId { first_revision: 0, first_entry: self.history },
+            has_begun: self.has_begun(),
+            log: self.log.unwrap_or_else(of_earlier_release),
+            ..Evidence::default()
+        }
+    }
+
+    /// Whether it runs as a member of the cluster of that evidence, and began alike.
+    pub(super) fn is_in(&self, cluster: &Evidence<'_>) -> bool {
+        self.is_open && compare(cluster, &self.evidence()) != Relation::Foreign
     }
 
     /// Whether it runs as a member of the cluster of these facts.
-    pub(super) const fn is_peer(&self, facts: &Facts) -> bool {
-        self.is_in(facts.cluster.get(), facts.history.first_entry)
+    pub(super) fn is_peer(&self, facts: &Facts) -> bool {
+        let Facts { cluster, history: origin, .. } = *facts;
+        self.is_in(&Evidence { cluster, origin, ..Evidence::default() })
     }
 
-    pub(super) const fn is_member(&self, facts: &Facts, member: u64) -> bool {
-        self.is_peer(facts) && self.member == member
+    pub(super) fn is_member(&self, facts: &Facts, member: u64) -> bool {
+        self.member == member && self.is_peer(facts)
     }
 
     /// Whether its own membership has it at its URL.

@@ -10,7 +10,7 @@
 
 use alloc::collections::BTreeMap;
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 
 use quorate_proto::etcdserverpb::Member;
 
@@ -65,13 +65,20 @@ impl Requests {
     }
 }
 
+/// Whether an operator means this member by that word, which is a name or an ID.
+fn is_meant(member: &Member, word: &str) -> bool {
+    member.name == word || MemberId(member.id).to_string() == word
+}
+
 fn check_name(facts: &Facts, name: &str) -> Result<(), String> {
-    let named = || facts.members.iter().filter(|member| member.name == name);
+    let named = || facts.members.iter().filter(|member| is_meant(member, name));
     if name.is_empty() || named().next().is_none() {
         return Err(format!("no member is called {name:?}; `cluster status` lists the names"));
     }
     if named().filter(|member| !member.peer_ur_ls.is_empty()).count() > 1 {
-        return Err(format!("several machines are called {name:?}; give each its own --name"));
+        return Err(format!(
+            "several machines are called {name:?}; retire one by its ID in `cluster status`"
+        ));
     }
     if named().any(|member| !facts.roster.contains(MemberId(member.id))) {
         return Err(format!("{name} was added by hand; use `member remove`"));
@@ -81,7 +88,8 @@ fn check_name(facts: &Facts, name: &str) -> Result<(), String> {
 
 impl Plan<'_> {
     pub(super) fn is_retired(&self, member: &Member) -> bool {
-        self.facts.roster.is_retired(&member.name) || self.facts.roster.leaving == member.id
+        let Roster { retired, leaving, .. } = &*self.facts.roster;
+        retired.iter().any(|word| is_meant(member, word)) || *leaving == member.id
     }
 
     /// A member of an earlier release, which would forget the requests that clients have made.

@@ -8,7 +8,7 @@ use quorate_proto::etcdserverpb::{Member, QuorateClusterMember, QuorateClusterSt
 
 use super::contacts::Contacts;
 use super::founders::{are_founders, natural_order};
-use super::leaderless::Findings;
+use super::leaderless::{Advice, Findings};
 use super::plan::{Plan, SPARES_MAX};
 use super::profile::Defect;
 use super::reason::Reason;
@@ -64,12 +64,20 @@ fn role(facts: &Facts, member: &Member) -> &'static str {
 }
 
 /// The status at a member that has no leader, and asks the others itself.
-pub(super) fn without_leader(facts: &Facts, findings: &Findings<'_>) -> QuorateClusterStatus {
-    let next =
-        other_cluster(facts, findings.contacts).unwrap_or_else(|| findings.advice().to_string());
+pub(super) fn without_leader(
+    facts: &Facts,
+    findings: &Findings<'_>,
+    missing_writes: Option<&String>,
+) -> QuorateClusterStatus {
+    let next = match (other_cluster(facts, findings.contacts), findings.advice(), missing_writes) {
+        (Some(other), ..) => other,
+        (None, Advice::MostAnswer, Some(missing)) => missing.clone(),
+        (None, advice, _) => advice.to_string(),
+    };
     let mut status = of(facts, next, |member| findings.condition(member));
     findings.complete(&mut status);
     status.leaderless_name.clone_from(&findings.own.name);
+    status.leaderless_id = findings.own.member;
     status
 }
 
@@ -164,6 +172,9 @@ impl Plan<'_> {
         step: Option<Reason<'_>>,
         mut callers: impl Iterator<Item = (&'a String, &'a String)>,
     ) -> Option<String> {
+        if let Some(full) = self.full_disks() {
+            return Some(full);
+        }
         if let Some(pause) = self.pause() {
             return Some(format!("changes nothing while {pause}"));
         }
@@ -183,6 +194,21 @@ impl Plan<'_> {
             .or_else(|| self.newcomers().next().map(|newcomer| self.why_not_added(newcomer)))
             .or_else(|| self.wait())
             .or_else(|| self.warning())
+    }
+
+    /// Says that writes fail, if the voters with space are no majority.
+    fn full_disks(&self) -> Option<String> {
+        let is_full = |voter: &&Member| {
+            self.answer_of(voter).and_then(Profile::defect) == Some(Defect::DiskLow)
+        };
+        let full: Vec<String> = self.facts.voters().filter(is_full).map(label).collect();
+        (!full.is_empty() && 2 * full.len() >= self.own.count_voters()).then(|| {
+            format!(
+                "refuses writes that need space, because the disks of {} are nearly full. Make \
+                 room there, or delete keys, compact and defragment",
+                full.join(" and ")
+            )
+        })
     }
 
     fn warning(&self) -> Option<String> {

@@ -270,13 +270,14 @@ fn recovery_is_advised_only_if_empty_machines_answer_for_most_voters() {
         let findings = leaderless::Findings { own, source: own, contacts: &contacts };
         let advice = format!("{}", findings.advice());
         assert_eq!(advice.contains("recover"), is_advised, "{replies:?}");
-        let allowed = [false, true].map(|is_forced| findings.check_recovery(is_forced).is_ok());
+        let allowed =
+            [Force::No, Force::OverNewerData].map(|it| findings.check_recovery(it).is_ok());
         assert_eq!(allowed, [is_advised, may_be_forced], "{replies:?}");
         let mut with_spare = own.clone();
         with_spare.members.push(pb::Member { is_learner: true, ..voter((4, "silent")) });
         with_spare.roster.members = vec![1, 2, 3, 4];
         let findings = leaderless::Findings { source: &with_spare, ..findings };
-        assert!(findings.check_recovery(false).is_err(), "{replies:?}");
+        assert!(findings.check_recovery(Force::No).is_err(), "{replies:?}");
     }
 }
 

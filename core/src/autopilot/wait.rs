@@ -34,7 +34,7 @@ pub(super) enum Founding {
     TooFewMachines { wanted: usize, found: usize },
     Asking { url: String },
     NotReached { url: String, failure: Option<String> },
-    ClusterExists { cluster: ClusterId, evidence: Evidence, restores: bool },
+    ClusterExists { cluster: ClusterId, trace: Trace, restores: bool },
     Listening,
     NotReady { name: String },
     Disagrees { name: String },
@@ -53,7 +53,7 @@ pub(super) enum Silence {
 
 /// How this machine knows of a cluster that does not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Evidence {
+pub(super) enum Trace {
     FormerMembership,
     Caller,
     EarlierAnswer,
@@ -122,12 +122,12 @@ impl fmt::Display for Founding {
                  lasts, set its --initial-advertise-peer-urls to an address that the others reach",
                 failure.as_deref().unwrap_or("another process answers")
             ),
-            Self::ClusterExists { cluster, evidence, restores } => write!(
+            Self::ClusterExists { cluster, trace, restores } => write!(
                 f,
                 "cluster {cluster} exists, but none of its members with data answers. Start one, \
                  and list it in --join. To {} instead, {}",
                 if *restores { "restore the backup" } else { "found an empty cluster" },
-                evidence.remedy()
+                trace.remedy()
             ),
             Self::Listening => {
                 write!(f, "no listed machine has data, and it listens for other members")
@@ -159,7 +159,7 @@ impl fmt::Display for Silence {
     }
 }
 
-impl Evidence {
+impl Trace {
     /// How an operator makes the machine forget the cluster.
     const fn remedy(self) -> &'static str {
         match self {

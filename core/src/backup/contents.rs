@@ -18,6 +18,7 @@ use super::catalog::{Catalog, Span, Target};
 use super::change::{Body, Change};
 use super::heartbeat::{self, Heartbeat, HeartbeatName};
 use super::name::Point;
+use super::owner::Owner;
 use super::periods::HEARTBEAT_INTERVAL;
 use super::restore::{Goal, Route};
 use crate::schema::origin::Origin;
@@ -150,6 +151,25 @@ impl Contents {
     /// Where the timeline began. `None` without heartbeats, or without their key.
     pub fn origin(&self) -> Option<Origin> {
         self.heartbeats.last().map(|heartbeat| heartbeat.origin)
+    }
+
+    /// Its last owner.
+    pub(super) fn owner(&self) -> Option<&Owner> {
+        self.heartbeats.last().map(|heartbeat| &heartbeat.owner).filter(|owner| owner.is_known())
+    }
+
+    /// Whether it began with another secret or other machines than the `earlier` timeline had.
+    pub(super) fn is_foreign_to(&self, earlier: &Self) -> bool {
+        let mut owners = self.heartbeats.iter().map(|heartbeat| &heartbeat.owner);
+        let first = owners.find(|owner| owner.is_known());
+        first.zip(earlier.owner()).is_some_and(|(first, earlier)| first.is_foreign_to(earlier))
+    }
+
+    /// Whether the bucket has taken one of its heartbeats after the `other` timeline began.
+    pub(super) fn has_gone_on_beside(&self, other: &Self) -> bool {
+        let objects = other.objects.iter().map(|object| object.stored_ms);
+        let began_ms = objects.chain(other.listed.iter().map(|(_, stored_ms)| *stored_ms)).min();
+        self.listed.iter().map(|(_, stored_ms)| *stored_ms).max() > began_ms
     }
 
     /// Whether its leaders write heartbeats, as those of earlier releases do not.

@@ -24,6 +24,7 @@ use prost::Message;
 
 use super::bucket::{Bucket, Fault};
 use super::name::{Name, Point, Position, Timeline, hex};
+use super::owner::Owner;
 use crate::schema::origin::Origin;
 
 /// The folder of a timeline's heartbeats. Lists have it before the objects.
@@ -72,6 +73,8 @@ pub struct Heartbeat {
     /// The last runs of entries that the bucket has taken from this leader, each from the entry
     /// before its first to its last.
     pub(super) uploaded: Vec<Range<u64>>,
+    /// Earlier releases leave it unknown.
+    pub(super) owner: Owner,
 }
 
 /// The body of a heartbeat. A point is its index, digest, revision and time.
@@ -92,6 +95,8 @@ struct Stored {
     /// Two numbers for each run.
     #[prost(uint64, repeated, tag = "7")]
     uploaded: Vec<u64>,
+    #[prost(message, required, tag = "8")]
+    owner: Owner,
 }
 
 impl HeartbeatName {
@@ -156,6 +161,7 @@ impl Heartbeat {
             term_before: self.term_before,
             renames: self.renames,
             uploaded: self.uploaded.iter().flat_map(|run| [run.start, run.end]).collect(),
+            owner: self.owner.clone(),
         };
         bucket.put_heartbeat(&self.name, &stored.encode_to_vec())
     }
@@ -168,14 +174,14 @@ impl Heartbeat {
             Some(Point { position, revision, time_ms })
         };
         Ok(bucket.get_heartbeat(&name)?.and_then(|bytes| {
-            let Stored { first, last, origin, damaged, term_before, renames, uploaded } =
+            let Stored { first, last, origin, damaged, term_before, renames, uploaded, owner } =
                 Stored::decode(bytes).ok()?;
             let damaged =
                 damaged.iter().take(NAMED_MAX).filter_map(|path| Name::parse(path)).collect();
             let (first, last) = (point(first)?, point(last)?);
             let runs = uploaded.as_chunks::<2>().0.iter().take(RUNS_MAX);
             let (origin, uploaded) = (origin?, runs.map(|[after, last]| *after..*last).collect());
-            Some(Self { name, first, last, origin, damaged, term_before, renames, uploaded })
+            Some(Self { name, first, last, origin, damaged, term_before, renames, uploaded, owner })
         }))
     }
 }

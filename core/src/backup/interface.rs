@@ -7,6 +7,7 @@ use super::bucket::Fault;
 use super::change::Change;
 use super::job::{Done, Job};
 use super::name::{Point, Timeline};
+use super::neighbours::Successor;
 use crate::schema::origin::Origin;
 use crate::time::Duration;
 use crate::view::View;
@@ -129,6 +130,14 @@ pub enum Notice {
     /// A copy of the cluster has written to the timeline. Nothing is uploaded until the shell has
     /// passed [the request](Origin::request) for this new one to the state.
     Branch(Origin),
+    /// Another cluster has written to the bucket.
+    #[non_exhaustive]
+    OtherWriter {
+        /// Its timeline.
+        timeline: Timeline,
+    },
+    /// The cluster was restored in this one's place. Nothing is uploaded, and the member must stop.
+    Superseded(Successor),
 }
 
 /// The leader's knowledge of its timeline, for metrics; all zero on other members.
@@ -147,4 +156,6 @@ pub struct Health {
     pub heartbeat_age: Duration,
     /// Whether [`Notice::PredecessorMissing`] was given in the last hour.
     pub is_predecessor_missing: bool,
+    /// Whether [`Notice::OtherWriter`] was given in the last hour.
+    pub has_other_writer: bool,
 }

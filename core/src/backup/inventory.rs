@@ -9,8 +9,9 @@
 //!            '---- b -------------->
 //! ```
 //!
-//! Invariant: a timeline succeeds another only if it names that as its parent, and the parent has
-//! written nothing since. The members' clocks and the bucket's must both say so.
+//! Invariant: a timeline succeeds another only if it names that as its parent, has the same
+//! [owner](super::owner), and the parent has written nothing since. The members' clocks and the
+//! bucket's must both say so.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -139,13 +140,23 @@ impl Inventory {
 
     /// The timeline that is meant if no cluster can be asked.
     pub fn choose(&self, wanted: Wanted) -> Result<Timeline, Unclear> {
-        let line = self.branches();
+        self.choose_among(wanted, |_| true)
+    }
+
+    /// Like [`choose`](Self::choose), among the histories with a timeline that `counts`.
+    pub(super) fn choose_among(
+        &self,
+        wanted: Wanted,
+        counts: impl Fn(&Contents) -> bool,
+    ) -> Result<Timeline, Unclear> {
+        let mut line = self.branches();
+        line.retain(|branch| branch.contents().any(&counts));
         if !line.windows(2).all(|pair| pair[1].succeeds(&pair[0])) {
             return Err(Unclear::Several(self.in_order()));
         }
         let mut within: Vec<&Branch<'_>> =
             line.iter().filter(|branch| branch.has(wanted)).collect();
-        // A recovery uses the revisions again that it has lost, but none before those.
+        // A recovery that keeps its revisions uses the lost ones again, but none before those.
         if let (Wanted::Revision(revision), [_, next, ..]) = (wanted, &within[..])
             && revision <= next.origin().parent_revision
         {
@@ -201,16 +212,7 @@ impl Inventory {
         let rest_of_day = now_ms.saturating_sub(end_ms) % DAY_MS;
         let at_ms = if is_shared { now_ms - rest_of_day } else { now_ms };
         let origins = self.timelines.values().filter_map(Contents::origin);
-        // Any origin counts: a recovery may continue a restored cluster that wrote no backup.
-        let starts = origins
-            .filter(|origin| origin.time_ms > 0)
-            .map(|origin| (origin.first_revision, origin.time_ms));
-        let starts = starts.chain([(0, EPOCH_MS)]);
-        let reach = |(revision, since_ms): (i64, u64)| {
-            let ms = at_ms.saturating_sub(since_ms).saturating_add(2 * DAY_MS);
-            revision.saturating_add(REVISIONS_PER_MS.saturating_mul(ms.cast_signed()))
-        };
-        starts.map(reach).fold(raised_revision(highest, now_ms), i64::max)
+        reach(origins, at_ms).max(raised_revision(highest, now_ms))
     }
 
     /// The first revision of a cluster that is restored to this point. Members that were given
@@ -237,6 +239,24 @@ impl Inventory {
             ..Origin::branch(Cause::Restore, parent.id, point.revision, now_ms, 0)
         }
     }
+}
+
+/// A revision that no cluster which began at one of these origins has reached by that time.
+fn reach(origins: impl Iterator<Item = Origin>, at_ms: u64) -> i64 {
+    // Any origin counts: a recovery may continue a restored cluster that wrote no backup.
+    let starts = origins.filter(|origin| origin.time_ms > 0);
+    let starts = starts.map(|origin| (origin.first_revision, origin.time_ms));
+    let reach = |(revision, since_ms): (i64, u64)| {
+        let ms = at_ms.saturating_sub(since_ms).saturating_add(2 * DAY_MS);
+        revision.saturating_add(REVISIONS_PER_MS.saturating_mul(ms.cast_signed()))
+    };
+    starts.map(reach).fold(reach((0, EPOCH_MS)), i64::max)
+}
+
+/// Like [`Inventory::raised_revision`], for a survivor that knows only its own revision and origin.
+pub(crate) fn revision_after_loss(revision: i64, origin: Origin, now_ms: u64) -> i64 {
+    let own = Point { revision, time_ms: now_ms, ..Point::default() };
+    reach([origin].into_iter(), now_ms).max(raised_revision(own, now_ms))
 }
 
 /// Whether a heartbeat was replaced or deleted after the list of objects was made.
@@ -327,13 +347,8 @@ impl<'a> Branch<'a> {
         if parent.last().time_ms > origin.parent_end_ms {
             return false;
         }
+        let mut pairs = self.contents().flat_map(|own| parent.contents().map(move |it| (own, it)));
         // By the bucket's clock, too, the parent must have ended before this one began.
-        let objects = self.contents().flat_map(|contents| &contents.objects);
-        let stored_ms = objects.map(|object| object.stored_ms).chain(self.heartbeats_stored_ms());
-        parent.heartbeats_stored_ms().max() <= stored_ms.min()
-    }
-
-    fn heartbeats_stored_ms(&self) -> impl Iterator<Item = u64> {
-        self.contents().flat_map(|contents| &contents.listed).map(|(_, stored_ms)| *stored_ms)
+        !pairs.any(|(own, parent)| parent.has_gone_on_beside(own) || own.is_foreign_to(parent))
     }
 }

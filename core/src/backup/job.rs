@@ -13,7 +13,7 @@ use super::bucket::{Bucket, Fault, Object};
 use super::change::Body;
 use super::heartbeat::{Heartbeat, HeartbeatName};
 use super::name::Name;
-use super::periods::{Check, Writers};
+use super::periods::{Check, Searched};
 use super::survey::{Findings, Survey};
 use super::tasks::Task;
 
@@ -61,7 +61,7 @@ pub(super) enum Outcome {
         deleted: Option<Result<(), Fault>>,
     },
     /// The result for the writer of this heartbeat.
-    Checked(HeartbeatName, Result<Writers, Fault>),
+    Checked(HeartbeatName, Searched),
     Found(Result<Vec<Object>, Fault>),
     Saved(Name, Result<u64, Fault>),
     Discarded,

@@ -16,7 +16,8 @@ use super::heartbeat::{HeartbeatName, NAMED_MAX};
 use super::interface::{Event, Health, Input, Leadership, Notice, Output, Settings, Status};
 use super::job::{Job, Outcome, Work};
 use super::name::{Kind, Name, Point, Position, Timeline};
-use super::periods::{HEARTBEAT_INTERVAL, Periods};
+use super::owner::Owner;
+use super::periods::{HEARTBEAT_INTERVAL, Periods, RestoreFlags};
 use super::survey::millis;
 use crate::machine::Machine;
 use crate::rng::mix;
@@ -52,6 +53,8 @@ pub struct Backup {
     points: VecDeque<Point>,
     /// The time of day, and when it was that.
     time_of_day: Option<(Time, u64)>,
+    owner: Owner,
+    restore: RestoreFlags,
     backlog: Backlog,
     /// These exist while this member leads; the periods only if it knows the time of day.
     leadership: Option<Leadership>,
@@ -86,6 +89,8 @@ impl Backup {
             recent_since: Time::ZERO,
             points: VecDeque::new(),
             time_of_day: None,
+            owner: Owner::default(),
+            restore: RestoreFlags::Absent,
             backlog: Backlog::new(settings.segment_bytes),
             leadership: None,
             chain: None,
@@ -97,6 +102,19 @@ impl Backup {
             is_heartbeat_busy: false,
             stop: None,
         }
+    }
+
+    /// Tells whose the backup is. A shell does so before it passes a leadership on.
+    #[cfg(any(test, feature = "internal"))]
+    pub fn set_owner(&mut self, owner: Owner) {
+        self.periods.iter_mut().for_each(|periods| periods.present.owner.clone_from(&owner));
+        self.owner = owner;
+    }
+
+    /// Tells that the machine has `--restore-from`, and the timeline that its settings give up.
+    #[cfg(any(test, feature = "internal"))]
+    pub const fn set_restoring(&mut self, given_up: Option<u64>) {
+        self.restore = RestoreFlags::Present { given_up };
     }
 
     /// Tells the time of day at `now`, in milliseconds since 1970. A shell does so before each
@@ -148,7 +166,9 @@ impl Backup {
             let revision = self.points.back()?.revision;
             let random = mix(self.settings.seed ^ mix(timeline ^ term));
             let origin = Origin::branch(Cause::Copy, timeline, revision, now_ms, random);
-            periods.poll_branch(self.now).then_some(Notice::Branch(Origin { term, ..origin }))
+            let branch = Notice::Branch(Origin { term, ..origin });
+            let notice = periods.successor().map_or(branch, Notice::Superseded);
+            periods.poll_branch(self.now).then_some(notice)
         })
     }
 
@@ -172,6 +192,7 @@ impl Backup {
             heartbeat_age: periods.map(|periods| now.since(periods.written_at)).unwrap_or_default(),
             is_predecessor_missing: periods
                 .is_some_and(|periods| periods.is_predecessor_missing(now)),
+            has_other_writer: periods.is_some_and(|periods| periods.has_other_writer(now)),
         }
     }
 
@@ -283,7 +304,7 @@ impl Backup {
             let (term, writer) = (leads.term, mix(self.settings.seed) as u32);
             let name =
                 HeartbeatName { timeline, term, writer, number: self.period_number, index: 0 };
-            self.periods = Some(Periods::new(self.now, leads, name, first));
+            self.periods = Some(Periods::new(self.now, leads, name, first, self.owner.clone()));
         }
         self.recent_since = self.now;
         self.cut(u64::MAX);
@@ -350,8 +371,9 @@ impl Backup {
                 }
             }
             Outcome::Checked(name, found) => {
+                let restore = self.restore;
                 if let Some(periods) = self.periods_of(name) {
-                    periods.on_checked(now, found);
+                    periods.on_checked(now, found, restore);
                 }
             }
             Outcome::Found(found) => self.backlog.on_found(now, found),

@@ -39,6 +39,8 @@ mod losses;
 mod machine;
 mod merge;
 mod name;
+mod neighbours;
+mod owner;
 mod periods;
 mod restore;
 mod retention;
@@ -57,10 +59,15 @@ pub use heartbeat::{Heartbeat, HeartbeatName};
 pub use interface::{
     Event, Health, Input, Leadership, Notice, Output, SEGMENT_BYTES, Settings, Status,
 };
+#[cfg(feature = "internal")]
+pub(crate) use inventory::revision_after_loss;
 pub use inventory::{Inventory, Unclear};
 pub use job::{Done, Job, Worker};
 pub use machine::Backup;
 pub use name::{Kind, Name, Point, Position, Timeline};
+pub use neighbours::Successor;
+#[cfg(feature = "internal")]
+pub use owner::Owner;
 pub use restore::{History, Restore, Route, raised_revision};
 
 pub use crate::schema::origin::{Cause, Origin};

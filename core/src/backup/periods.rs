@@ -6,7 +6,8 @@
 //! ```
 //!
 //! A copy of a member's directory has the original's timeline. So a leader uploads nothing before
-//! it has read the heartbeats there, unless the bucket takes writes but cannot be listed.
+//! it has read the heartbeats there, unless the bucket takes writes but cannot be listed. A copy
+//! that finds another [owner](super::owner) in them leaves the timeline to its original at once.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -16,6 +17,8 @@ use super::heartbeat::{Heartbeat, HeartbeatName, mixed_from};
 use super::interface::{Event, Leadership, Notice};
 use super::job::Work;
 use super::name::{Name, Point, Timeline};
+use super::neighbours::{Neighbours, Successor};
+use super::owner::Owner;
 use crate::time::{Duration, Time};
 
 /// The time between heartbeats.
@@ -33,8 +36,8 @@ const COMPARED_LEADERS: usize = 3;
 const RETRY: Duration = Duration::from_millis(500);
 /// Searches that fail although the bucket has taken a write, before uploads begin without one.
 const CHECKS_MAX: u32 = 4;
-/// The time for which the metrics show that the predecessor's objects were missing.
-const MISSING_SHOWN: Duration = Duration::from_secs(3_600);
+/// The time for which the metrics show a finding of a search.
+const FINDING_SHOWN: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
@@ -48,7 +51,17 @@ enum Standing {
     Shared,
 }
 
-/// The result of a search for other writers.
+/// The restore that a machine would make without data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RestoreFlags {
+    Absent,
+    /// It has `--restore-from`, so a restore may have happened although no operator wanted one.
+    Present {
+        given_up: Option<u64>,
+    },
+}
+
+/// The result of a search for other writers of the leader's own timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Writers {
     AsExpected,
@@ -60,8 +73,11 @@ pub(super) enum Writers {
     },
 }
 
+/// The result of a whole search.
+pub(super) type Searched = Result<(Writers, Neighbours), Fault>;
+
 /// A search for other writers.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct Check {
     pub(super) own: HeartbeatName,
     /// The first entry of this leadership.
@@ -70,6 +86,10 @@ pub(super) struct Check {
     revision: i64,
     /// The term of the leader that should have written before, in the first search.
     predecessor: Option<u64>,
+    /// Whether this leader has written nothing yet.
+    is_first: bool,
+    owner: Owner,
+    neighbours: Neighbours,
 }
 
 /// The periods of one leadership.
@@ -87,17 +107,32 @@ pub(super) struct Periods {
     is_name_written: bool,
     undeleted: u32,
     missing_until: Time,
+    neighbours: Neighbours,
+    other_writer_until: Time,
     is_failing: bool,
     pub(super) events: Vec<Event>,
     pub(super) notices: Vec<Notice>,
 }
 
 impl Periods {
-    pub(super) fn new(now: Time, leadership: Leadership, name: HeartbeatName, at: Point) -> Self {
+    pub(super) fn new(
+        now: Time,
+        leadership: Leadership,
+        name: HeartbeatName,
+        at: Point,
+        owner: Owner,
+    ) -> Self {
         let name = HeartbeatName { index: at.position.index, ..name };
         let Leadership { origin, term_before, .. } = leadership;
-        let present =
-            Heartbeat { name, first: at, last: at, origin, term_before, ..Heartbeat::default() };
+        let present = Heartbeat {
+            name,
+            first: at,
+            last: at,
+            origin,
+            term_before,
+            owner,
+            ..Heartbeat::default()
+        };
         Self {
             leadership,
             present,
@@ -109,6 +144,8 @@ impl Periods {
             is_name_written: false,
             undeleted: 0,
             missing_until: Time::ZERO,
+            neighbours: Neighbours::default(),
+            other_writer_until: Time::ZERO,
             is_failing: false,
             events: Vec::new(),
             notices: Vec::new(),
@@ -185,6 +222,15 @@ impl Periods {
         now < self.missing_until
     }
 
+    pub(super) fn has_other_writer(&self, now: Time) -> bool {
+        now < self.other_writer_until
+    }
+
+    /// The timeline that has replaced this one, if that is why the leader writes nothing.
+    pub(super) const fn successor(&self) -> Option<Successor> {
+        self.neighbours.successor
+    }
+
     pub(super) fn poll_timeout(&self) -> Time {
         if self.may_write() { self.check_at.min(self.heartbeat_at) } else { self.check_at }
     }
@@ -205,7 +251,11 @@ impl Periods {
         }
         let Leadership { origin, term_before, since, .. } = self.leadership;
         let (own, revision) = (self.present.name, self.present.first.revision);
-        let check = |predecessor| Work::Check(Check { own, since, revision, predecessor });
+        let check = |predecessor| {
+            let (owner, neighbours) = (self.present.owner.clone(), self.neighbours.clone());
+            let is_first = !self.may_write();
+            Work::Check(Check { own, since, revision, predecessor, is_first, owner, neighbours })
+        };
         match self.standing {
             Standing::Shared => None,
             Standing::Unchecked { is_probe_due: true, .. } => {
@@ -279,15 +329,34 @@ impl Periods {
         assert!(wake <= due, "a search or a heartbeat is due at {due}, the timer at {wake}");
     }
 
-    pub(super) fn on_checked(&mut self, now: Time, found: Result<Writers, Fault>) {
+    /// Returns whether this leader must give way to a successor.
+    fn follow_neighbours(&mut self, now: Time, mut found: Neighbours, flags: RestoreFlags) -> bool {
+        let is_unwanted = |successor: &Successor| match flags {
+            RestoreFlags::Absent => false,
+            RestoreFlags::Present { given_up } => given_up != Some(successor.timeline.id),
+        };
+        // A cluster that has written since has been chosen, by an operator or by chance.
+        found.successor = found.successor.filter(|it| !self.may_write() && is_unwanted(it));
+        if let Some(timeline) = found.written.take() {
+            self.other_writer_until = now + FINDING_SHOWN;
+            self.notices.push(Notice::OtherWriter { timeline });
+        }
+        self.neighbours = found;
+        self.successor().is_some()
+    }
+
+    pub(super) fn on_checked(&mut self, now: Time, found: Searched, flags: RestoreFlags) {
         self.check_at = now + CHECK_INTERVAL;
+        let found = found.map(|(writers, neighbours)| {
+            if self.follow_neighbours(now, neighbours, flags) { Writers::Other } else { writers }
+        });
         self.standing = match (found, self.standing) {
             (Ok(Writers::Other), _) => {
                 self.check_at = now;
                 Standing::Shared
             }
             (Ok(Writers::PredecessorMissing { other }), _) => {
-                self.missing_until = now + MISSING_SHOWN;
+                self.missing_until = now + FINDING_SHOWN;
                 self.notices.push(Notice::PredecessorMissing { other });
                 Standing::Writing
             }
@@ -304,14 +373,29 @@ impl Periods {
 }
 
 impl Check {
-    pub(super) fn run(self, bucket: &dyn Bucket) -> Result<Writers, Fault> {
-        let Self { own, since, revision, predecessor } = self;
+    pub(super) fn run(mut self, bucket: &dyn Bucket) -> Searched {
+        let mut last_ms = None;
+        let writers = self.find_writers(bucket, &mut last_ms)?;
+        // Credentials may be limited to one folder, and the backup works without this part.
+        self.neighbours.search(bucket, (self.own.timeline, last_ms), &self.owner).ok();
+        Ok((writers, self.neighbours))
+    }
+
+    /// Also notes in `last_ms` when the bucket has stored the timeline's last heartbeat.
+    fn find_writers(
+        &self,
+        bucket: &dyn Bucket,
+        last_ms: &mut Option<u64>,
+    ) -> Result<Writers, Fault> {
+        let Self { own, since, revision, predecessor, .. } = *self;
         let (mut leaders, mut is_ahead) = (BTreeMap::new(), false);
         bucket.visit(Folder::Heartbeats(own.timeline), &mut |listed| {
-            if let Listed::Heartbeat(name, _) = listed
-                && !name.is_probe()
-                && (name.term, name.writer) != (own.term, own.writer)
-            {
+            let Listed::Heartbeat(name, stored_ms) = listed else { return };
+            if name.is_probe() {
+                return;
+            }
+            *last_ms = Some(stored_ms).max(*last_ms);
+            if (name.term, name.writer) != (own.term, own.writer) {
                 is_ahead |= name.term >= own.term || name.index >= since;
                 let last = leaders.entry((name.term, name.writer)).or_insert(name);
                 *last = name.max(*last);
@@ -324,6 +408,9 @@ impl Check {
         let read: Vec<Heartbeat> = read.collect::<Result<_, _>>()?;
         let is_further = |last: Point| last.position.index >= since || last.revision > revision;
         if is_ahead || read.last().is_some_and(|heartbeat| is_further(heartbeat.last)) {
+            return Ok(Writers::Other);
+        }
+        if self.is_first && read.last().is_some_and(|last| self.owner.is_copy_of(&last.owner)) {
             return Ok(Writers::Other);
         }
         // Restores refuse all that follows the writes of two copies, whoever has added it.

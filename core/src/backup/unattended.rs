@@ -8,18 +8,29 @@
 //! Settings outlive the restore for which they were made. So a state is restored in place of a
 //! later timeline only if they name that timeline as given up. The restore begins a still later
 //! one, so the same settings never give up a second cluster.
+//!
+//! A later timeline of another owner is a copy if the chosen one has gone on beside it. Otherwise it
+//! may also be the cluster on new machines, so only the operator can tell.
 
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::contents::{Contents, HEARTBEAT_GRACE_MS, Wanted};
 use super::inventory::{Inventory, Unclear};
 use super::name::{Point, Timeline};
+use super::neighbours::Successor;
+use super::owner::Owner;
+use crate::schema::origin::Cause;
 
 /// The time in which a running cluster writes a heartbeat, also if it has to elect a leader.
 pub const SILENCE_MS: u64 = HEARTBEAT_GRACE_MS + 2_000;
 
 /// The time in which a follower that works has applied what its leader has uploaded.
 const LAG_MS_MAX: u64 = 2_000;
+
+const KEEP_OR_GIVE_UP: &str = "To keep those writes, move this member's data away, and start all \
+    machines with --restore-from. To give them up, add --force";
 
 /// The state that the settings ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,20 +59,38 @@ pub enum Obstacle {
         /// Whether the source has that state. Otherwise only the destination has.
         is_in_source: bool,
     },
+    /// A later timeline may be that of the cluster on other machines, or that of a copy.
+    OtherOwner {
+        /// The timeline that the settings lead to.
+        chosen: Timeline,
+        /// The other one.
+        later: Timeline,
+    },
 }
 
-/// Chooses the timeline to restore. `destination` is the content of `--backup-url`: the same as
-/// `source`, that of another location, or empty.
+/// The reason why the backup speaks against a recovery, with the operator's choices.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Objection {
+    /// A restore keeps writes that the member lacks.
+    Newer(String),
+    /// Only the operator can tell whether it does.
+    Unclear(String),
+}
+
+/// Chooses the timeline that the machines of this `owner` restore. `destination` is the content of
+/// `--backup-url`: the same as `source`, that of another location, or empty.
 ///
 /// [`Contents::find`] then refuses a state behind a lost or damaged object.
 pub fn choose(
     request: Request,
     source: &Inventory,
     destination: &Inventory,
+    owner: &Owner,
 ) -> Result<Timeline, Obstacle> {
+    let is_owned = |contents: &Contents| contents.owner().is_some_and(|it| it.is_same(owner));
     let chosen = match request.timeline {
         Some(named) => named,
-        None => source.choose(request.wanted).map_err(Obstacle::Unclear)?,
+        None => choose_unnamed(request.wanted, source, is_owned).map_err(Obstacle::Unclear)?,
     };
     let Some(own) = source.timelines.get(&chosen) else {
         return Err(Obstacle::Unclear(Unclear::Absent(chosen.id)));
@@ -79,15 +108,90 @@ pub fn choose(
             _ => beginning(other) > beginning(own),
         }
     };
+    let is_foreign = |other: &Contents| !is_owned(other) && other.is_foreign_to(own);
+    let is_copy = |other: &Contents| is_foreign(other) && own.has_gone_on_beside(other);
     let all = source.timelines.iter().chain(&destination.timelines);
-    let latest = all.filter(is_later).max_by_key(|(_, other)| (beginning(other), other.last()));
+    let later = all.filter(is_later).filter(|(_, other)| !is_copy(other));
+    let latest = later.max_by_key(|(_, other)| (beginning(other), other.last()));
     let Some((&later, contents)) = latest else { return Ok(chosen) };
     if request.given_up == Some(later.id) {
         return Ok(chosen);
     }
+    // An earlier release does not say whose copy it is.
+    let has_branched = contents.origin().is_some_and(|origin| origin.cause() == Cause::Copy);
+    let is_unclaimed_copy = has_branched && later.id != chosen.id && !is_owned(contents);
+    if is_foreign(contents) || is_unclaimed_copy {
+        return Err(Obstacle::OtherOwner { chosen, later });
+    }
     let last = contents.last();
     let is_in_source = source.timelines.get(&later).is_some_and(|copy| copy.last() >= last);
     Err(Obstacle::Superseded { chosen, later, last, is_in_source })
+}
+
+/// Among several histories, these machines take the one that is known to be theirs.
+fn choose_unnamed(
+    wanted: Wanted,
+    source: &Inventory,
+    is_owned: impl Fn(&Contents) -> bool,
+) -> Result<Timeline, Unclear> {
+    source.choose(wanted).or_else(|unclear| {
+        let may_be_own = |contents: &Contents| is_owned(contents) || contents.owner().is_none();
+        let own = source.choose_among(wanted, may_be_own).ok();
+        own.filter(|_| source.timelines.values().any(&is_owned)).ok_or(unclear)
+    })
+}
+
+/// Refuses the recovery of a member with this timeline and revision, if a restore may keep more
+/// writes.
+///
+/// # Errors
+/// The reason, and what to do.
+pub fn check_recovery(
+    backup: &Inventory,
+    timeline: u64,
+    revision: i64,
+    owner: &Owner,
+) -> Result<(), Objection> {
+    let Some(own) = backup.in_order().into_iter().rfind(|other| other.id == timeline) else {
+        return Err(Objection::Unclear(format!(
+            "--backup-url lacks this member's timeline {timeline:016x}, so its backup may be \
+             elsewhere, and newer. Check that location. To go on, add --force"
+        )));
+    };
+    let request = Request { wanted: Wanted::Newest, timeline: Some(own), given_up: None };
+    let obstacle = choose(request, backup, backup, owner).err();
+    if let Some(Obstacle::Superseded { later, last, .. }) = obstacle {
+        return Err(Objection::Newer(format!(
+            "a cluster has gone on without this member in timeline {later}, up to revision {}. \
+             {KEEP_OR_GIVE_UP}",
+            last.revision
+        )));
+    }
+    if let Some(Point { revision: end, .. }) = end_beyond(backup, timeline, revision) {
+        return Err(Objection::Newer(format!(
+            "this member has revision {revision}, but the backup has {end}. {KEEP_OR_GIVE_UP}"
+        )));
+    }
+    if let Some(Obstacle::OtherOwner { later, .. }) = obstacle {
+        return Err(Objection::Unclear(format!(
+            "other machines have begun timeline {later} in the backup. If that is a copy, such as \
+             one for tests, add --force. If this cluster has moved there, do not recover it here"
+        )));
+    }
+    Ok(())
+}
+
+/// The advice of a member whose data has come back after `--restore-from` had replaced it.
+pub(crate) fn explain_successor(successor: Successor) -> String {
+    let Successor { replaced, timeline, revision } = successor;
+    format!(
+        "these machines have restored the backup while this data was away, as if a volume was not \
+         mounted, and have gone on in timeline {timeline} up to revision {revision}. This member \
+         serves no more, and keeps its data. To keep those writes, move the data directories away \
+         on all machines, and start them again. To give them up, set --restore-timeline \
+         {replaced}:{:016x} on all machines, and restart the clients that watch",
+        timeline.id
+    )
 }
 
 /// Orders timelines. Each restore raises the revision beyond all others, whatever the clocks say.
@@ -108,7 +212,7 @@ pub fn replaced_ends(request: Request, chosen: Timeline, destination: &Inventory
 
 /// The end of this timeline, if its cluster has gone on without a member that is at `revision`.
 /// A restore then keeps writes that a recovery of that member would lose.
-pub fn end_beyond(backup: &Inventory, timeline: u64, revision: i64) -> Option<Point> {
+fn end_beyond(backup: &Inventory, timeline: u64, revision: i64) -> Option<Point> {
     let mut own = backup.timelines.iter().filter(|(other, _)| other.id == timeline);
     own.find_map(|(_, contents)| {
         let ends = contents.objects.iter().map(|object| object.name.last);

@@ -44,6 +44,9 @@ impl Canonical for ReplicaInput {
             Self::ConnectionRefused { by } => tag(9, out).put(by),
             Self::DirectoryReplaced => tag(10, out),
             Self::HoldCampaign { is_held } => tag(11, out).put(is_held),
+            Self::RequireEntry { holder, term, index } => {
+                tag(12, out).put(holder).put(term).put(index)
+            }
         };
     }
 }

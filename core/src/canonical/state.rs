@@ -20,6 +20,7 @@ impl Canonical for ToState {
             Self::Followers(followers) => tag(6, out).put(followers),
             Self::TakeSnapshot => tag(7, out),
             Self::Election { is_under_way } => tag(8, out).put(is_under_way),
+            Self::LogEnd { term, index } => tag(9, out).put(term).put(index),
         };
     }
 }

@@ -13,6 +13,7 @@
 use alloc::vec::Vec;
 
 use crate::address_book::GREETINGS_MAX;
+use crate::evidence::{Action, Claim, Evidence, Stance, compare, decide};
 use crate::identity::Identity;
 use crate::ids::{ClusterId, LogIndex, MemberId};
 use crate::member::Facts;
@@ -79,9 +80,9 @@ impl Directories {
 
     /// Notes and returns whether this member has had another directory, by the peers that `count`.
     pub(super) fn find_predecessor(&mut self, counts: impl Fn(MemberId) -> bool) -> bool {
-        let Identity { member, directory, .. } = self.own;
         let knows_another = |peer: &Identity| {
-            peer.peers.get(&member).is_some_and(|recorded| *recorded != directory)
+            let relation = compare(&evidence(&self.own), &evidence(peer));
+            decide(Stance::Member, relation, Claim::None) == Action::Abstain
                 && counts(MemberId(peer.member))
         };
         let is_found = self.of_peers().any(knows_another);
@@ -143,4 +144,9 @@ impl Directories {
         let stored = durable.as_ref().map_or(own.directory, |durable| durable.directory);
         assert_eq!(stored, own.directory, "the directory has two IDs");
     }
+}
+
+fn evidence(record: &Identity) -> Evidence<'_> {
+    let (cluster, member) = (ClusterId(record.cluster), MemberId(record.member));
+    Evidence { cluster, member, directory: Some(record), ..Evidence::default() }
 }

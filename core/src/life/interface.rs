@@ -6,6 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::autopilot::{Profile, Reply};
+use crate::backup::Successor;
 use crate::identity::Identity;
 use crate::ids::MemberId;
 use crate::member::{Note, ReplicaInput, Step};
@@ -47,6 +48,8 @@ pub enum Input {
         /// The leader of the other history.
         leader: MemberId,
     },
+    /// The backup has given [`Notice::Superseded`](crate::backup::Notice::Superseded).
+    Superseded(Successor),
     /// The last [`Record`](Output::Record) is durable.
     Recorded,
     /// The outcome of a [`Restore`](Output::Restore). The error says what to do.

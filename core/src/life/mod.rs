@@ -2,7 +2,7 @@
 //! count, and when it must stop.
 //!
 //! ```text
-//!                 Start, or Join                      HistoryCheck, SoleVoter, Autopilot
+//!                 Start, or Join                      HistoryCheck, Autopilot
 //!   new --start--> decides who it is --Decided, open--> runs beside Replica and State --> Stop
 //!    '------------------- open, if the log has entries ---^
 //!
@@ -19,8 +19,8 @@
 
 mod directories;
 mod interface;
+pub mod recovery;
 mod running;
-mod sole_voter;
 #[cfg(test)]
 mod tests;
 
@@ -36,6 +36,7 @@ use running::Running;
 
 use crate::address_book::AddressBook;
 use crate::autopilot::{self, Autopilot, FormerCluster, Join, Profile, Reply, Settings};
+use crate::backup::unattended;
 use crate::config::Peer;
 pub use crate::identity::Identity;
 use crate::ids::{LogIndex, MemberId};
@@ -69,6 +70,8 @@ pub struct Life {
     has_new_routes: bool,
     /// The last reason for waiting of a start without `--join`.
     start_wait: String,
+    /// The only member that may be recovered, and since when.
+    promised: Option<(MemberId, Time)>,
     outputs: VecDeque<Output>,
 }
 
@@ -83,6 +86,7 @@ impl Life {
             book: AddressBook::new(MemberId(0)),
             has_new_routes: false,
             start_wait: "it has no data, and asks the other members".into(),
+            promised: None,
             outputs: VecDeque::new(),
         }
     }
@@ -106,7 +110,7 @@ impl Life {
         self.book = AddressBook::new(opened.member);
         self.book.set_members(known.iter().map(|peer| (peer.id, peer.peer_urls.clone())));
         self.has_new_routes = true;
-        let running = Running::new(self.settings.clone(), opened, log, now);
+        let running = Running::new(self.settings.clone(), opened, log, known, now);
         self.phase = Phase::Running(Box::new(running));
     }
 
@@ -151,13 +155,14 @@ impl Life {
     }
 
     /// The record that goes with each greeting and answer.
-    pub fn identity(&self) -> Option<&Identity> {
-        self.running().and(self.directories.durable())
+    pub fn identity(&self) -> Option<Identity> {
+        let log = Some(self.running()?.check.log());
+        Some(Identity { log, ..self.directories.durable()?.clone() })
     }
 
     /// Whether this member's messages and snapshots may reach that peer.
     pub fn speaks_to(&self, peer: MemberId) -> bool {
-        self.running().is_some_and(|running| running.shares_history(peer))
+        self.running().is_some_and(|running| running.check.admits(peer))
     }
 
     /// Whether that peer's messages and snapshots may reach this member.
@@ -168,7 +173,7 @@ impl Life {
     /// Whether that peer's messages count as soon as its directory is recorded.
     pub fn awaits_record(&self, peer: MemberId) -> bool {
         let Some(running) = self.running() else { return false };
-        self.directories.lacks_record(peer, &running.facts) && running.shares_history(peer)
+        self.directories.lacks_record(peer, &running.facts) && running.check.admits(peer)
     }
 
     /// See [`HistoryCheck::admits_snapshot`](crate::start::HistoryCheck::admits_snapshot).
@@ -184,7 +189,7 @@ impl Life {
             Phase::Joining(join) => join.answer(asker),
             Phase::Running(running) => running.autopilot.answer(now, asker),
         };
-        profile.identity = self.identity().cloned();
+        profile.identity = self.identity();
         Some(profile)
     }
 
@@ -212,15 +217,6 @@ impl Life {
         }
     }
 
-    /// Checks that this member may become the only voter.
-    ///
-    /// # Errors
-    /// Says why not. `is_forced` overrules only the hope for voters with better data.
-    pub fn check_recovery(&self, now: Time, is_forced: bool) -> Result<(), String> {
-        let running = self.running().ok_or("this machine has no data")?;
-        running.autopilot.check_recovery(now, is_forced)
-    }
-
     /// Panics if one of the parts contradicts itself. Simulators call it after each drain.
     pub fn check_invariants(&self) {
         self.directories.check_invariants();
@@ -236,7 +232,7 @@ impl Life {
         if let Phase::Running(running) = &self.phase { Some(running) } else { None }
     }
 
-    fn handle_greeting(&mut self, now: Time, greeting: Greeting) {
+    fn handle_greeting(&mut self, now: Time, greeting: Greeting, shown: Option<&Identity>) {
         match &mut self.phase {
             Phase::Opening => {}
             Phase::Starting(start) => start.handle(now, StartInput::Greeted(greeting)),
@@ -245,7 +241,7 @@ impl Life {
             Phase::Running(running) => {
                 self.has_new_routes |=
                     self.book.handle_greeting(greeting.from, &greeting.peer_urls);
-                running.handle_greeting(now, greeting);
+                running.check.handle_greeting(now, greeting, shown);
             }
         }
     }
@@ -260,14 +256,14 @@ impl Life {
         match &mut self.phase {
             Phase::Opening | Phase::Joining(_) => {}
             Phase::Starting(start) => start.handle(now, StartInput::Answered { url, outcome }),
-            Phase::Running(running) => running.handle_answer(now, url, outcome, from),
+            Phase::Running(running) => running.check.handle_answer(now, &url, outcome, from),
         }
     }
 
     /// Tells the replica, once, if peers have recorded an earlier directory of this member.
     fn find_predecessor(&mut self) {
         if let Phase::Running(running) = &mut self.phase
-            && self.directories.find_predecessor(|peer| running.shares_history(peer))
+            && self.directories.find_predecessor(|peer| running.check.admits(peer))
             && running.check.note_replacement()
         {
             self.outputs.push_back(Output::ToReplica(ReplicaInput::DirectoryReplaced));
@@ -291,9 +287,9 @@ impl Life {
         self.find_predecessor();
         if let Phase::Running(running) = &mut self.phase {
             let Running { facts, .. } = &**running;
-            let record = self.directories.poll_record(facts, |peer| running.shares_history(peer));
+            let record = self.directories.poll_record(facts, |peer| running.check.admits(peer));
             self.outputs.extend(record.map(Output::Record));
-            running.drain_checks(&mut self.outputs);
+            running.drain_check(&mut self.outputs);
         }
         while let Some(output) = self.poll_autopilot() {
             self.follow_autopilot(output);
@@ -346,8 +342,8 @@ impl Machine for Life {
     fn handle(&mut self, now: Time, input: Input) {
         match input {
             Input::Greeted { greeting, identity } => {
-                self.directories.hear(identity);
-                self.handle_greeting(now, greeting);
+                self.directories.hear(identity.clone());
+                self.handle_greeting(now, greeting, identity.as_ref());
             }
             Input::Answered { url, outcome, identity } => {
                 self.directories.hear(identity.clone());
@@ -372,7 +368,12 @@ impl Machine for Life {
             }
             Input::Outvoted { leader } => {
                 if let Phase::Running(running) = &mut self.phase {
-                    running.check.give_way_to(leader);
+                    running.check.handle_outvoted(leader);
+                }
+            }
+            Input::Superseded(successor) => {
+                if let Phase::Running(running) = &mut self.phase {
+                    running.check.stop(unattended::explain_successor(successor));
                 }
             }
             Input::Restored(outcome) => {

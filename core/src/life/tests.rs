@@ -58,7 +58,7 @@ fn greeting_of(from: MemberId, life: &mut Life) -> Input {
     drain(life);
     let peer_urls = peer(from).peer_urls;
     let greeting = Greeting { cluster: CLUSTER, from, peer_urls, history: life.history() };
-    Input::Greeted { greeting, identity: life.identity().cloned() }
+    Input::Greeted { greeting, identity: life.identity() }
 }
 
 #[test]
@@ -80,7 +80,9 @@ fn only_another_directory_abstains_and_does_so_after_restarts_of_both_sides() {
     let stored = |life: &Life| Identity::parse(life.identity()?.to_text().as_bytes());
     let greeting = greeting_of(A, &mut open(A, stored(&a), 3, false));
     let abstains = |life: &mut Life| {
-        matches!(drain(life)[..], [Output::ToReplica(ReplicaInput::DirectoryReplaced)])
+        drain(life)
+            .iter()
+            .any(|it| matches!(it, Output::ToReplica(ReplicaInput::DirectoryReplaced)))
     };
     for (file, is_emptied) in [(stored(&b), false), (None, true)] {
         let mut again = open(B, file, 4, false);
@@ -104,7 +106,7 @@ fn emptied_founder_does_not_found_again() {
         b.start(Start::new(flags, None, Time::ZERO));
         b.handle_timeout(Time::ZERO);
         let Some(Output::Ask(question)) = b.poll_output() else { panic!("it asks nobody") };
-        let (outcome, identity) = (Ok(Answer::default()), a.identity().cloned());
+        let (outcome, identity) = (Ok(Answer::default()), a.identity());
         b.handle(Time::ZERO, Input::Answered { url: question.url, outcome, identity });
         let Some(Output::Decided(Ok(decision))) = b.poll_output() else { panic!("it waits") };
         assert_eq!(decision.is_founder, !is_known);
@@ -142,7 +144,7 @@ fn sole_voter_after(answers: &[Option<(u64, bool)>]) -> Vec<&'static str> {
         outputs.extend(drain(&mut a));
     }
     let word = |output| match output {
-        Output::ToReplica(ReplicaInput::HoldCampaign { is_held: false }) => Some("leads"),
+        Output::ToReplica(ReplicaInput::RequireEntry { index: LogIndex(0), .. }) => Some("leads"),
         Output::Warn(_) => Some("warns"),
         Output::Stop { is_lasting: true, .. } => Some("stops"),
         _ => None,
@@ -162,15 +164,17 @@ fn sole_voter_sends_only_to_a_learner_that_is_not_ahead() {
 }
 
 #[test]
-fn sole_voter_waits_for_a_learner_that_still_applies_a_longer_log() {
+fn sole_voter_gives_way_to_a_learner_that_still_applies_a_longer_log() {
     for (committed, leads) in [(LAST, true), (LAST + 1, false)] {
         let mut a = open(A, None, 1, true);
         a.handle_timeout(Time::ZERO);
         drain(&mut a);
-        let identity = Some(Identity { member: B.get(), committed, ..Identity::default() });
+        let (cluster, member) = (CLUSTER.get(), B.get());
+        let identity = Some(Identity { cluster, member, committed, ..Identity::default() });
         let outcome = Ok(Answer { cluster: CLUSTER, ..Answer::default() });
         let url = peer(B).peer_urls.concat();
         a.handle(Time::ZERO, Input::Answered { url, outcome, identity });
-        assert_eq!((!drain(&mut a).is_empty(), a.speaks_to(B)), (leads, leads));
+        let stops = drain(&mut a).iter().any(|output| matches!(output, Output::Stop { .. }));
+        assert_eq!((!stops, a.speaks_to(B)), (leads, leads));
     }
 }

@@ -10,7 +10,8 @@ use super::{ApplyRules, Limits, MemberKind, Roster};
 use crate::auth::AuthView;
 use crate::counters::Counters;
 use crate::error::Refusal;
-use crate::ids::{ClusterId, LogIndex, MemberId};
+use crate::evidence::{LogPosition, LogState};
+use crate::ids::{ClusterId, LogIndex, MemberId, Term};
 use crate::input::{Memory, Role};
 use crate::lease_ids::LeaseIds;
 use crate::schema::history_id::HistoryId;
@@ -82,6 +83,9 @@ pub struct Facts {
     pub roster: Arc<Roster>,
     /// Whether a majority is electing a leader just now, so that calls should wait for it.
     pub is_electing: bool,
+    pub(crate) applied_term: Term,
+    /// The last entry of the log, while the member has no leader.
+    pub(crate) log_end: Option<LogPosition>,
     pub(crate) limits: Arc<Limits>,
     /// The stored bytes below each prefix that has a limit on them.
     pub(crate) prefix_sizes: Vec<(Bytes, u64)>,
@@ -112,6 +116,25 @@ impl Facts {
     /// The limits that operators have set.
     pub fn limits(&self) -> &Limits {
         &self.limits
+    }
+
+    /// Forgets how far consensus has come, so that the facts of two runs can be compared.
+    #[cfg(feature = "internal")]
+    pub fn forget_progress(&mut self) {
+        (self.applied, self.applied_term) = Default::default();
+        (self.committed, self.role, self.log_end) = Default::default();
+    }
+
+    /// Brings a description of this member's log up to date.
+    pub(crate) fn update(&self, log: &mut LogState) {
+        log.note_committed(LogPosition::new(self.applied_term, self.applied));
+        // The first views may come before the replica's first message.
+        if self.log_end.is_some() || self.role.leader.is_some() {
+            log.end = self.log_end;
+        }
+        if self.applied.get() >= log.committed.index {
+            log.is_only_voter = self.voters().map(|voter| voter.id).eq([self.member.get()]);
+        }
     }
 
     /// This member's kind. It counts as a voter until the list of members has it.

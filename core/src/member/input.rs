@@ -12,7 +12,7 @@ use quorate_proto::raftpb;
 use super::{Limits, Step, ToReplica, ToState};
 use crate::auth::AuthInfo;
 use crate::error::{Refusal, StorageFault};
-use crate::ids::{MemberId, StreamId, Token};
+use crate::ids::{LogIndex, MemberId, StreamId, Term, Token};
 use crate::input::{Memory, Request};
 use crate::peer::Message;
 use crate::storage::StateRead;
@@ -81,6 +81,16 @@ super::inputs! {
         HoldCampaign {
             /// Whether it must wait.
             is_held: bool,
+        },
+        /// This member stands and votes only for a log that reaches this entry. It replaces the
+        /// last such input, and index 0 allows each log.
+        RequireEntry {
+            /// The peer that has the entry, if one has shown it.
+            holder: Option<MemberId>,
+            /// The entry's term.
+            term: Term,
+            /// Its index.
+            index: LogIndex,
         },
     }
 }

@@ -44,6 +44,9 @@ super::inputs! {
         /// An election that a majority wants begins with the next `Role`, or is over.
         #[doc(hidden)]
         Election { is_under_way: bool },
+        /// The log of this member, which has no leader, ends with this entry.
+        #[doc(hidden)]
+        LogEnd { term: Term, index: LogIndex },
     }
 }
 

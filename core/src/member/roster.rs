@@ -20,7 +20,8 @@ pub struct Roster {
     /// A newcomer is listed before it is added, so that it never looks as if added by hand.
     #[prost(fixed64, repeated, tag = "3")]
     pub(crate) members: Vec<u64>,
-    /// The names of the machines that give up their votes and may not join, oldest first.
+    /// The names of the machines that give up their votes and may not join, oldest first. An ID in
+    /// hex stands for one member whose machine shares its name.
     #[prost(string, repeated, tag = "4")]
     pub(crate) retired: Vec<String>,
     /// The retired member that sends its clients away, because it is removed next; 0 for none.

@@ -84,6 +84,13 @@ impl Mvcc {
         Ok(alloc::vec![meta::encode_revision(meta::SCHEDULED_COMPACT, target)])
     }
 
+    /// Goes on from a higher revision, and drops all history before it. The compacted revision
+    /// alone stores the jump: a start takes it if no record is newer.
+    pub(crate) fn raise(&mut self, revision: Revision) -> Vec<Write> {
+        self.now.revision = self.now.revision.max(revision.get());
+        self.compact(revision).unwrap_or_default()
+    }
+
     /// Whether [`compact_slice`](Self::compact_slice) has anything to do.
     pub fn is_compacting(&self) -> bool {
         self.compaction.is_some() || self.metadata_table.is_renewing() || self.is_sizing()

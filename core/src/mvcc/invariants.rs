@@ -10,9 +10,11 @@ use crate::storage::{Table, Write};
 
 impl Mvcc {
     /// Checks that a batch has each revision after `before`, and removes only compacted records.
+    /// Recoveries have `raised` the revision to these values meanwhile, without records.
     pub(crate) fn check_batch(
         &self,
         before: Revision,
+        raised: &[Revision],
         writes: &[Write],
     ) -> Result<(), StorageFault> {
         let (revision, compacted) = (self.revision().get(), self.compacted().get());
@@ -24,11 +26,14 @@ impl Mvcc {
                 require!(main <= compacted, "revision {main} is removed, but is not compacted");
                 continue;
             }
-            let follows = at == last.next() || at == RevisionKey::last_of(last.main).next();
+            let is_first_after = |main: i64| at == RevisionKey::last_of(main).next();
+            let follows = at == last.next()
+                || is_first_after(last.main)
+                || raised.iter().any(|raised| is_first_after(raised.get()));
             require!(follows, "change {sub} of revision {main} follows revision {}", last.main);
             last = at;
         }
-        let stored = last.main;
+        let stored = raised.iter().map(|raised| raised.get()).fold(last.main, i64::max);
         require!(stored == revision, "the store gets revision {stored}, but memory has {revision}");
         Ok(())
     }
@@ -54,17 +59,17 @@ mod tests {
         kv.compact(Revision(2)).unwrap();
         let removal = |write: &Write| Write { value: None, ..write.clone() };
         let sound = [second.clone(), removal(&second), third.clone()];
-        assert_eq!(kv.check_batch(Revision(1), &sound), Ok(()));
+        assert_eq!(kv.check_batch(Revision(1), &[], &sound), Ok(()));
         for (before, write, what) in [
             (3, removal(&third), "revision 3 is removed, but is not compacted"),
             (3, third.clone(), "change 0 of revision 3 follows revision 3"),
             (1, third, "change 0 of revision 3 follows revision 1"),
             (1, second, "the store gets revision 2, but memory has 3"),
         ] {
-            assert_eq!(kv.check_batch(Revision(before), &[write]), Err(broken(what)));
+            assert_eq!(kv.check_batch(Revision(before), &[], &[write]), Err(broken(what)));
         }
         kv.now.compacted = 4;
         let what = "revision 4 is compacted at revision 3";
-        assert_eq!(kv.check_batch(Revision(3), &[]), Err(broken(what)));
+        assert_eq!(kv.check_batch(Revision(3), &[], &[]), Err(broken(what)));
     }
 }

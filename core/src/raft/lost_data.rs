@@ -29,8 +29,8 @@
 //! leader credits it with entries that it lacks. The log of a later leader completes it, too.
 //!
 //! Deliberately absent: telling a new cluster's first member from one that lost its data when no
-//! member with data can be reached (see [`start`](crate::start)), and noticing an old copy before a
-//! leader speaks.
+//! member with data can be reached (see [`start`](crate::start)). Before a leader speaks, only its
+//! peers' [evidence](crate::evidence) keeps an old copy from a wrong vote.
 
 use quorate_proto::raftpb::{self, MessageType as Kind};
 
@@ -86,8 +86,9 @@ impl Blank {
         let is_elected_here =
             self.lost_in.is_none() && message.from == self.vote && message.log_term <= self.term;
         // With two voters, the other one has everything that this one can have acknowledged.
-        let may_vote =
-            message.in_every_quorum || is_elected_here || !has_data && !self.has_met_data;
+        let is_only_other = message.in_every_quorum;
+        let are_both_new = !has_data && !self.has_met_data;
+        let may_vote = is_only_other || is_elected_here || are_both_new;
         (if may_vote { Handling::Usual } else { Handling::Ignore }, has_data)
     }
 

@@ -165,6 +165,11 @@ impl PartedLogs {
         }
     }
 
+    /// Whether that member has led another history.
+    pub(crate) fn has_parted(&self, member: MemberId) -> bool {
+        self.leaders.contains_key(&member)
+    }
+
     /// Checks a message against the leaders that are known. This log ends in `last_term`.
     pub(crate) fn check_sender(&mut self, message: &Message, last_term: u64) -> Finding {
         if let Some(question) = Question::answered_by(message)

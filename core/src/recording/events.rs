@@ -60,7 +60,7 @@ pub struct Event {
     #[prost(
         oneof = "Action",
         tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, \
-                24, 25, 26, 27, 28, 29, 30, 31, 32"
+                24, 25, 26, 27, 28, 29, 30, 31, 32, 33"
     )]
     pub action: Option<Action>,
 }
@@ -162,6 +162,9 @@ pub enum Action {
     /// `StreamSentAway`
     #[prost(uint64, tag = "32")]
     StreamSentAway(u64),
+    /// `LogEnd`: the term and the index
+    #[prost(message, tag = "33")]
+    LogEnd(Pair),
 }
 
 /// A drain, and an outline of what it took.
@@ -383,6 +386,7 @@ impl Action {
             ToState::Followers(followers) => Self::Followers(followers.into()),
             ToState::TakeSnapshot => Self::TakeSnapshot(()),
             ToState::Election { is_under_way } => Self::Election(*is_under_way),
+            ToState::LogEnd { term, index } => Self::LogEnd(pair(term.get(), index.get())),
         }
     }
 
@@ -453,6 +457,7 @@ impl Action {
             Self::Synced(number) => StateInput::Synced { number },
             Self::TakeSnapshot(()) => relayed(ToState::TakeSnapshot),
             Self::Election(is_under_way) => relayed(ToState::Election { is_under_way }),
+            Self::LogEnd(end) => relayed(log_end(end)),
             Self::Peer(FromPeer { from, message }) => {
                 let message = message.message.ok_or(Unreadable::Unknown)?;
                 StateInput::from_peer(MemberId(from), message).map_err(|_| Unreadable::Unknown)?
@@ -471,6 +476,10 @@ impl Action {
             }
         }))
     }
+}
+
+const fn log_end(Pair { first, second }: Pair) -> ToState {
+    ToState::LogEnd { term: Term(first), index: LogIndex(second) }
 }
 
 fn memory(number: u32) -> Result<Memory, Unreadable> {

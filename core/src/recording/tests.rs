@@ -125,6 +125,7 @@ fn other_inputs_round_trip() {
         StateInput::Synced { number: 7 },
         StateInput::FromReplica(ToState::TakeSnapshot),
         StateInput::FromReplica(ToState::Election { is_under_way: true }),
+        StateInput::FromReplica(ToState::LogEnd { term: Term(2), index: LogIndex(7) }),
         StateInput::Ask { from: FROM, ask: Ask { id: 7, ..Ask::default() } },
         StateInput::Answer { from: FROM, answer: Answer { id: 7, ..Answer::default() } },
         StateInput::ChangeRequest { from: FROM, change_request: ChangeRequest::default() },

@@ -22,6 +22,8 @@ pub(super) struct Leadership {
     pub(super) absence: Option<LeaderOutage>,
     /// When the election of which the state was told counts as failed.
     pub(super) election_ends: Option<Time>,
+    /// Ticks since the last message of the leader that this member follows.
+    pub(super) silent_ticks: u32,
 }
 
 /// There is no leader, or it cannot be reached.
@@ -34,7 +36,14 @@ pub(super) struct LeaderOutage {
 impl Leadership {
     pub(super) fn new(config: &Config) -> Self {
         let (own, note_interval) = (config.member, config.note_interval);
-        Self { own, note_interval, handover: None, absence: None, election_ends: None }
+        Self {
+            own,
+            note_interval,
+            handover: None,
+            absence: None,
+            election_ends: None,
+            silent_ticks: 0,
+        }
     }
 }
 
@@ -124,6 +133,7 @@ impl Replica {
 
     /// Notes that there is no leader: once an election should have ended, and then regularly.
     pub(super) fn watch_leader(&mut self) {
+        self.forget_silent_leader();
         let Role { leader, is_leader, .. } = self.node.role();
         if is_leader || leader.is_some_and(|leader| self.has_heard(leader)) {
             let absence = self.leadership.absence.take();
@@ -156,6 +166,17 @@ impl Replica {
         };
         if is_due {
             self.note_absence();
+        }
+    }
+
+    /// Raft forgets a leader only at a campaign. A member that may not stand would name its leader
+    /// for ever, and so keep operators from a recovery.
+    fn forget_silent_leader(&mut self) {
+        let Role { leader, is_leader, .. } = self.node.role();
+        let ticks = &mut self.leadership.silent_ticks;
+        *ticks = if leader.is_some() && !is_leader { *ticks + 1 } else { 0 };
+        if self.tick * *ticks > ELECTIONS_MAX * self.election_timeout {
+            self.node.forget_leader();
         }
     }
 

@@ -62,6 +62,25 @@ pub fn own_meta() -> impl Iterator<Item = &'static str> {
     OWN_META.into_iter().chain([history_id::NAME, origin::NAME, meta::ROSTER, meta::LIMITS])
 }
 
+/// The rows of `meta` with the operators' settings that a restored cluster keeps: the limits, the
+/// quota, and the retired names.
+#[cfg(feature = "internal")]
+pub fn kept_settings(
+    rows: &dyn crate::storage::StateRead,
+) -> Result<alloc::vec::Vec<crate::storage::Write>, crate::error::StorageFault> {
+    use crate::member::{Limits, Roster};
+    let limits: Limits = extension::load(meta::LIMITS, rows)?;
+    let has_limits = !limits.list.is_empty() || limits.quota_bytes > 0;
+    // The new cluster has other members, and writes its first roster for those.
+    let Roster { retired, .. } = extension::load(meta::ROSTER, rows)?;
+    let roster = (!retired.is_empty()).then(|| Roster { retired, ..Roster::default() });
+    let roster = roster.map(|roster| extension::row(meta::ROSTER, &roster));
+    Ok(roster
+        .into_iter()
+        .chain(has_limits.then(|| extension::row(meta::LIMITS, &limits)))
+        .collect())
+}
+
 /// The first of the rows in [`own_meta`].
 pub const OWN_META: [&str; 5] =
     [progress::ADOPTED, checksum::NAME, progress::DIGEST, meta::FENCED, layout::NAME];

@@ -20,6 +20,9 @@ use crate::storage::{Entry, EntryKind, StateRead, Write};
 /// The row's name. Not in etcd.
 pub const NAME: &str = "quorate.origin";
 
+/// An entry with an origin begins with its header, which has the name within so many bytes.
+const HEAD_BYTES: usize = 32;
+
 /// The event with which a timeline began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[non_exhaustive]
@@ -105,6 +108,22 @@ impl Origin {
         Entry { term, index: last.next(), kind: EntryKind::Normal, data }
     }
 
+    /// Whether it goes on from a higher revision than its log leads to.
+    pub(crate) fn is_raised(&self) -> bool {
+        self.cause() == Cause::Recovery && self.first_revision > self.parent_revision
+    }
+
+    /// Whether the entry begins such a timeline.
+    pub(crate) fn raises_revision(entry: &Entry) -> bool {
+        // A start looks at each entry of its log, and nearly all can be told by their first bytes.
+        let head = &entry.data[..entry.data.len().min(HEAD_BYTES)];
+        if !head.windows(NAME.len()).any(|bytes| bytes == NAME.as_bytes()) {
+            return false;
+        }
+        let request = InternalRaftRequest::decode(entry.data.clone()).unwrap_or_default();
+        Self::of_request(&request).is_some_and(|origin| origin.is_raised())
+    }
+
     /// The origin in such a request.
     pub(crate) fn of_request(request: &InternalRaftRequest) -> Option<Self> {
         extension::parse(NAME, request)
@@ -126,5 +145,13 @@ mod tests {
         assert_eq!(Origin::of_request(&request), Some(origin));
         let of_client = InternalRaftRequest { cluster_member_attr_set: None, ..request };
         assert_eq!(Origin::of_request(&of_client), None);
+    }
+
+    #[test]
+    fn entry_that_raises_the_revision_is_recognized() {
+        let kept = Origin::branch(Cause::Recovery, u64::MAX, 9, u64::MAX, u64::MAX);
+        let entry = |origin: Origin| origin.entry(&Member::default(), (LogIndex(5), Term(2)));
+        assert!(!Origin::raises_revision(&entry(kept)));
+        assert!(Origin::raises_revision(&entry(Origin { first_revision: i64::MAX, ..kept })));
     }
 }

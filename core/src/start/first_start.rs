@@ -20,6 +20,7 @@ use alloc::vec::Vec;
 use super::survey::Survey;
 use super::{Answer, Greeting, Question};
 use crate::config::Peer;
+use crate::evidence::{Action, Claim, Evidence, Stance, compare, decide};
 use crate::ids::{ClusterId, MemberId};
 use crate::machine::Machine;
 use crate::membership::MemberRecord;
@@ -236,7 +237,9 @@ impl Start {
     fn is_running(&self, answer: &Answer) -> bool {
         let is_restored = answer.history.map_or(answer.revision != Some(1), |it| it.is_restored());
         let is_restored = is_restored && answer.cluster == self.flags.cluster;
-        !answer.members.is_empty() && (!self.flags.is_new || answer.has_begun() || is_restored)
+        let relation = compare(&Evidence::default(), &answer.evidence(MemberId(0), &[], None));
+        let has_data = decide(Stance::Empty, relation, Claim::None) == Action::Join;
+        !answer.members.is_empty() && (!self.flags.is_new || has_data || is_restored)
     }
 
     /// This member in an answer. A founder keeps its ID if its URLs were changed.

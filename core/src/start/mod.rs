@@ -18,8 +18,14 @@
 //!
 //! See etcd v3.7.1 `server/etcdserver/bootstrap.go`, which trusts the flags
 
+mod advice;
+#[cfg(feature = "internal")]
+pub mod directory;
+mod first_election;
 mod first_start;
 mod history_check;
+mod opened;
+pub(crate) mod own_log;
 mod store;
 mod survey;
 #[cfg(test)]
@@ -30,11 +36,15 @@ use alloc::vec::Vec;
 
 pub(crate) use first_start::LISTENING_MIN;
 pub use first_start::{BlankLog, Decision, Flags, Start, StartInput, StartOutput, StartRefusal};
-pub use history_check::{HistoryCheck, HistoryInput, HistoryOutput, Opened};
+pub use history_check::HistoryCheck;
+pub use opened::{HistoryInput, HistoryOutput, Opened};
+use quorate_proto::etcdserverpb::Member;
 pub use store::{
     check_layout, check_records, check_rules_followed, is_kept_when_replaced, revision_in,
 };
 
+use crate::evidence::{Evidence, legacy};
+use crate::identity::Identity;
 use crate::ids::{ClusterId, LogIndex, MemberId};
 use crate::membership::MemberRecord;
 pub use crate::schema::history_id::HistoryId;
@@ -87,8 +97,42 @@ impl Answer {
     /// Its history, as far as it is known.
     fn history(&self) -> HistoryId {
         let is_initial = !self.members.is_empty() && !self.has_begun();
-        let first_revision = self.revision.filter(|_| is_initial).unwrap_or(0);
-        self.history.unwrap_or(HistoryId { first_revision, first_entry: 0 })
+        self.history.unwrap_or_else(|| legacy::origin(is_initial, self.revision))
+    }
+
+    /// Its members, among which the one at the asker's URLs counts as the asker. If that has
+    /// another ID, it has replaced the asker, and so the asker has served.
+    fn members_for(&self, asker: MemberId) -> Vec<Member> {
+        let stand_in = self.at_own_urls().filter(|_| self.find(asker).is_none());
+        let describe = |record: &MemberRecord| {
+            let (id, client_urls) = match stand_in {
+                Some(other) if other.id == record.id => (asker.get(), &record.peer_urls),
+                _ => (record.id, &record.client_urls),
+            };
+            let (client_ur_ls, is_learner) = (client_urls.clone(), record.is_learner);
+            Member { id, client_ur_ls, is_learner, ..Member::default() }
+        };
+        self.members.iter().map(describe).collect()
+    }
+
+    /// The evidence of the member that has given it, with the record that it has `shown`.
+    fn evidence<'a>(
+        &self,
+        member: MemberId,
+        members: &'a [Member],
+        shown: Option<&Identity>,
+    ) -> Evidence<'a> {
+        let log = shown.and_then(|shown| shown.log);
+        Evidence {
+            cluster: self.cluster,
+            member,
+            origin: self.history(),
+            has_begun: self.has_begun() || log.is_some_and(|log| log.committed.is_of_leader()),
+            log: log.unwrap_or_else(|| legacy::log(self.applied, shown)),
+            members,
+            revision: self.revision,
+            ..Evidence::default()
+        }
     }
 
     /// The member that has the asker's URLs.

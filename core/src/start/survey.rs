@@ -97,9 +97,8 @@ impl Survey {
         mut known: impl Iterator<Item = MemberId>,
     ) {
         let Self { greetings, targets, has_news } = self;
-        let asks = |member| targets.iter().any(|target| target.member == member);
-        assert!(!asks(own), "member {own} asks itself");
-        let stray = known.find(|peer| !asks(*peer));
+        assert!(!self.asks(own), "member {own} asks itself");
+        let stray = known.find(|peer| !self.asks(*peer));
         assert_eq!(stray, None, "the answer of a peer that is not asked any more is kept");
         for (at, Target { url, .. }) in targets.iter().enumerate() {
             assert!(targets[..at].iter().all(|it| it.url != *url), "{url} is asked twice");
@@ -114,6 +113,11 @@ impl Survey {
                 "the greeting of {from} from {peer_urls:?} is neither news nor followed up"
             );
         }
+    }
+
+    /// Whether this round asks that peer.
+    pub(super) fn asks(&self, peer: MemberId) -> bool {
+        self.targets.iter().any(|target| target.member == peer)
     }
 
     /// Whether no question is open.

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::State;
 use crate::apply::{Outcome, ReplicatedState};
-use crate::backup::{Change, Leadership, Position, Row};
+use crate::backup::{Change, Leadership, Origin, Position, Row};
 use crate::member::StateOutput;
 
 /// News that the backup has not got yet.
@@ -31,7 +31,7 @@ impl BackupFeed {
             revision: state.kv.revision().get(),
             time_ms: 0,
             user: core::mem::take(&mut outcome.user),
-            rows: outcome.writes.iter().map(Row::of).collect(),
+            rows: outcome.writes.iter().chain(&outcome.setting).map(Row::of).collect(),
         });
     }
 
@@ -51,6 +51,11 @@ impl State {
             let changes = core::mem::take(&mut feed.changes);
             self.outputs.push_back(StateOutput::Backup { changes, leads });
         }
+    }
+
+    /// The beginning of the present timeline.
+    pub(crate) fn origin(&self) -> Origin {
+        self.replicated.origin()
     }
 
     /// Says that this member writes the backup: it leads, has applied all entries of earlier

@@ -120,8 +120,13 @@ impl State {
             self.note(note);
         }
         let is_compaction = matches!(outcome.result, Some(Ok(Response::Compact(_))));
-        if is_compaction {
+        if is_compaction || outcome.has_raised_revision {
             self.compact_at.get_or_insert(self.now);
+        }
+        if outcome.has_raised_revision {
+            self.applied_batch.raised.push(self.replicated.kv.revision());
+            // Watchers then find that they have missed revisions which are compacted.
+            self.hub.on_installed(self.replicated.kv.now());
         }
         // Answer first: a client may learn of its own change before watchers do.
         match (outcome.id, outcome.result) {

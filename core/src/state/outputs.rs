@@ -28,6 +28,8 @@ pub(super) struct AppliedBatch {
     pub(super) writes: Vec<Write>,
     /// The revision that the store has once all earlier batches are written.
     pub(super) revision_before: Revision,
+    /// The revisions to which recoveries have raised it since.
+    pub(super) raised: Vec<Revision>,
     pub(super) has_applied: bool,
     pub(super) has_new_conf_state: bool,
     pub(super) has_new_view: bool,
@@ -108,7 +110,8 @@ impl State {
         let mut writes = core::mem::take(&mut self.applied_batch.writes);
         let revision = self.replicated.kv.revision();
         let before = core::mem::replace(&mut self.applied_batch.revision_before, revision);
-        if let Err(fault) = self.replicated.kv.check_batch(before, &writes) {
+        let raised = core::mem::take(&mut self.applied_batch.raised);
+        if let Err(fault) = self.replicated.kv.check_batch(before, &raised, &writes) {
             // The backup would store the same rows.
             self.backup_feed = None;
             self.outputs.clear();
@@ -162,6 +165,8 @@ impl State {
         }
         let facts = Facts {
             applied: self.replicated.progress.metadata.index,
+            applied_term: self.replicated.progress.metadata.term,
+            log_end: self.log_end,
             committed: self.committed,
             role: self.role,
             db_size: self.db_size.0,

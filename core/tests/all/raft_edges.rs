@@ -191,7 +191,7 @@ fn shell_contract_violation_halts_the_member() {
     ];
     for breach in breaches {
         let mut replica = open(10, contents(5, 20, 20)).unwrap();
-        assert_eq!(outputs(&mut replica).len(), 3, "role, entries, commit index");
+        assert_eq!(outputs(&mut replica).len(), 4, "end of the log, role, entries, commit index");
         replica.handle(Time::ZERO, breach.clone());
         let after = outputs(&mut replica);
         assert!(matches!(after[..], [ReplicaOutput::Halt(_)]), "{breach:?}: {after:?}");

@@ -127,6 +127,7 @@ fn to_state(message: &ToState) -> String {
             format!("BarrierReached {context} at {index}")
         }
         ToState::BarrierLost { context } => format!("BarrierLost {context}"),
+        ToState::LogEnd { term, index } => format!("LogEnd {index} of term {term}"),
         ToState::Followers(Followers { active, in_sync }) => {
             format!("Followers active {} in sync {}", ids(active), ids(in_sync))
         }

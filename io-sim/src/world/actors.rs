@@ -3,7 +3,7 @@
 //! An actor owns its state. Its methods take what it may know, and return [`Action`]s.
 
 use quorate_core::Request;
-use quorate_core::backup::{Change, Leadership};
+use quorate_core::backup::{Change, Leadership, Owner};
 use quorate_core::member::{ReplicaInput, StateInput};
 use quorate_core::time::Time;
 
@@ -72,7 +72,9 @@ impl<F: Factory, O: Observer> World<F, O> {
                 Action::TellBucket(_) if self.violation.is_some() => {}
                 Action::TellBucket(seen) => {
                     let Some(observer) = &mut self.observer else { continue };
-                    self.violation = observer.observe_bucket(Time(self.queue.now()), &seen).err();
+                    if let Err(violation) = observer.observe_bucket(Time(self.queue.now()), &seen) {
+                        self.object_unless_excused(violation);
+                    }
                 }
                 Action::ToReplica(node, input) => self.give_replica(node, input),
                 Action::ToState(node, input) => self.give_state(node, input),
@@ -135,8 +137,23 @@ impl<F: Factory, O: Observer> World<F, O> {
         changes: Vec<Change>,
         leads: Option<Leadership>,
     ) {
+        let leads = leads.map(|leads| (leads, self.owner_of(node)));
         let actions = self.backups.show(&mut site!(self), node, changes, leads);
         self.perform(actions);
+    }
+
+    /// The surroundings by which a backup tells this machine's cluster from its copies.
+    pub(super) fn owner_of(&self, node: usize) -> Owner {
+        let member = &self.nodes[node];
+        let facts = member.view.as_ref().map(|view| &**view.facts());
+        Owner::new(&[], &member.host.urls, &self.join_settings(node).addresses, facts)
+    }
+
+    /// Tells a member's backup that its process is about to end. Returns whether that may.
+    pub(super) fn stop_backup(&mut self, node: usize) -> bool {
+        let (has_stopped, actions) = self.backups.stop(&mut site!(self), node);
+        self.perform(actions);
+        has_stopped
     }
 
     pub(super) fn step_backup(&mut self, node: usize, boot: u64, event: BackupEvent) {
@@ -146,7 +163,9 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(super) fn finish_backups(&mut self, applied: u64) {
-        let actions = self.backups.finish(&mut site!(self), &self.factory, &self.setup, applied);
+        // A fork begins with the only history in the bucket.
+        let setup = if self.commits.remedies == 0 { &self.setup[..] } else { &[] };
+        let actions = self.backups.finish(&mut site!(self), &self.factory, setup, applied);
         self.perform(actions);
     }
 }

@@ -9,13 +9,15 @@
 //! a quota ends later, and wrong clocks stay.
 
 mod at_rest;
+mod stops;
+mod test_copies;
 
 use std::ops::Range;
 
 use quorate_core::Machine as _;
 use quorate_core::backup::{
-    Backup, Cause, Change, Done, Event as Logged, Input, Job, Leadership, Notice, Output, Settings,
-    Worker,
+    Backup, Cause, Change, Done, Event as Logged, Input, Job, Leadership, Notice, Output, Owner,
+    Settings, Timeline, Worker,
 };
 use quorate_core::time::Time;
 
@@ -64,8 +66,26 @@ pub(super) struct RunningBackup {
     armed: Option<u64>,
     /// The second of the bucket's last failure, and the failures in that second.
     failures: (u64, u32),
+    /// Whether its process is about to end.
+    is_stopping: bool,
     times: Times,
     spin: Spin,
+}
+
+impl RunningBackup {
+    fn new(machine: Backup) -> Self {
+        Self {
+            machine,
+            leads: None,
+            leads_since: 0,
+            applied: 0,
+            armed: None,
+            failures: (0, 0),
+            is_stopping: false,
+            times: Times::default(),
+            spin: Spin::default(),
+        }
+    }
 }
 
 /// The bucket, and the faults of this run.
@@ -88,6 +108,8 @@ pub(super) struct Backups {
     quota: Option<Range<u64>>,
     /// The directory and timeline of the member that began a base last while there were faults.
     survivor: Option<(Directory, u64)>,
+    /// The timelines that copies for tests have written.
+    test_copies: Vec<Timeline>,
     /// The size of the largest store of which a base was begun.
     base_bytes_max: u64,
     /// Chances for each job: to fail, to lose its answer, to take seconds.
@@ -112,6 +134,7 @@ impl Backups {
             harm_found_by: 0,
             quota: None,
             survivor: None,
+            test_copies: Vec::new(),
             base_bytes_max: 0,
             chances: [0; 3],
             healing: plan.healing(),
@@ -159,7 +182,7 @@ impl Backups {
     }
 
     /// The time of day on a machine.
-    fn time_of_day_ms(&self, now: u64, node: usize) -> u64 {
+    pub(super) fn time_of_day_ms(&self, now: u64, node: usize) -> u64 {
         let Self { jumps_ms, skews_ms, .. } = self;
         let jumps = jumps_ms.iter().filter(|(of, at, _)| *of == node && *at <= now);
         let error = skews_ms[node] + jumps.map(|(_, _, ms)| ms).sum::<i64>();
@@ -172,8 +195,9 @@ impl Backups {
         site: &mut Site<'_, F>,
         node: usize,
         mut changes: Vec<Change>,
-        leads: Option<Leadership>,
+        leads: Option<(Leadership, Owner)>,
     ) -> Vec<Action> {
+        let (leads, owner) = leads.unzip();
         let time_ms = self.time_of_day_ms(site.now, node);
         changes.iter_mut().for_each(|change| change.time_ms = time_ms);
         let (now, member) = (site.now, &mut site.nodes[node]);
@@ -183,9 +207,13 @@ impl Backups {
                 member.backlog.damage(0, |_| true);
             }
             let machine = Backup::new(Settings { seed: self.rng.bits(), ..settings });
-            let (leads, leads_since, applied, armed, failures, times, spin) = Default::default();
-            RunningBackup { machine, leads, leads_since, applied, armed, failures, times, spin }
+            RunningBackup::new(machine)
         });
+        // Production has stopped its state by then.
+        if running.is_stopping {
+            return Vec::new();
+        }
+        owner.into_iter().for_each(|owner| running.machine.set_owner(owner));
         if std::mem::replace(&mut running.leads, leads) != leads {
             running.leads_since = now;
         }
@@ -258,12 +286,12 @@ impl Backups {
         let is_full = worker == Worker::Backlog && site.nodes[node].space.is_low();
         let on_disk = if is_full { Answer::NoSpace } else { Answer::Honest };
         let (objects, now_ms) = (&self.objects, EPOCH_MS + now / MILLISECOND);
-        let before = job.deletes_from_bucket().then(|| objects.clone());
+        let before = job.deletes_from_bucket().then(|| self.own_objects());
         let backlog = Access { objects: &site.nodes[node].backlog, now_ms, answer: on_disk };
         let bucket = Access { objects, now_ms, answer };
         let done = job.run(&bucket, &backlog, self.time_of_day_ms(site.now, node));
         if let (Some(before), Some(Settings { retention, .. })) = (before, self.settings) {
-            let after = objects.clone();
+            let after = self.own_objects();
             if before.is_full() && !after.is_full() {
                 self.actions.push(Action::Count("bucket-freed"));
             }
@@ -335,7 +363,7 @@ impl Backups {
             // The time of an entry may be far ahead of all that the bucket shows of its clock.
             let by_bucket = self.objects.last_stored_ms() + 1 + spare_ms;
             let cutoff_ms = by_leader.min(by_bucket).min(EPOCH_MS + since / MILLISECOND);
-            let (objects, timeline) = (self.objects.clone(), leads.timeline);
+            let (objects, timeline) = (self.own_objects(), leads.timeline);
             self.actions.push(Action::TellBucket(BucketObservation::Full {
                 objects,
                 timeline,
@@ -464,7 +492,7 @@ impl Backups {
         applied: u64,
     ) -> Vec<Action> {
         let Some(settings) = self.settings else { return Vec::new() };
-        let objects = self.objects.clone();
+        let objects = self.own_objects();
         objects.set_quota(false);
         // Later than the time of any clock in the run.
         let jumps_ms: u64 = self.jumps_ms.iter().map(|it| it.2.unsigned_abs()).sum();

@@ -121,6 +121,12 @@ impl Objects {
         name.is_some_and(|name| objects.remove(&name).is_some())
     }
 
+    pub(super) fn remove(&self, timeline: Timeline) {
+        let mut stored = self.0.borrow_mut();
+        stored.objects.retain(|name, _| name.timeline != timeline);
+        stored.heartbeats.retain(|name, _| name.timeline != timeline);
+    }
+
     /// Limits the size to the present one, or ends the limit.
     pub(super) fn set_quota(&self, has_quota: bool) {
         let mut stored = self.0.borrow_mut();

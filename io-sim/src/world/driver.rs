@@ -17,6 +17,7 @@ use super::client::Clients;
 pub(super) use super::event::{Ending, Event, Phase};
 use super::factory::Factory;
 use super::join::Join;
+use super::kept::Commits;
 use super::last_requests::LastRequest;
 use super::limit_changes::LimitChange;
 use super::limits::Limit;
@@ -89,8 +90,17 @@ pub struct World<F: Factory, O> {
     pub(super) has_risked_quorum: bool,
     /// Whether a member was restored from a snapshot beside the others.
     pub(super) has_restored: bool,
-    /// The first limit that the run has crossed, and when.
+    /// The first limit that the run has crossed since its last remedy, and when.
     pub(super) crossed: Option<(Limit, u64)>,
+    /// Whether a limit has excused an objection since that remedy.
+    pub(super) is_excused: bool,
+    /// Whether the oracles know that their history has parted. It changes nothing in the run.
+    pub(super) has_parted: bool,
+    /// Whether the world's own checks have found what only an operator can mend.
+    pub(super) needs_remedy: bool,
+    pub(super) commits: Commits,
+    /// The end of the faults, or the last remedy after that.
+    pub(super) healed_at: u64,
     /// The run of each machine in which a digest was altered; empty if none was.
     pub(super) altered_in: Vec<u64>,
     /// What the operator requested after the faults.
@@ -164,6 +174,11 @@ impl<F: Factory, O: Observer> World<F, O> {
             has_risked_quorum: false,
             has_restored: false,
             crossed: None,
+            is_excused: false,
+            has_parted: false,
+            needs_remedy: false,
+            commits: Commits::default(),
+            healed_at: plan.healing(),
             last_requests: Vec::new(),
             limit_changes: Vec::new(),
             violation: None,
@@ -345,7 +360,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             && let Some(observer) = &mut self.observer
             && let Err(violation) = observer.observe(Time(self.queue.now()), seen)
         {
-            self.violation = Some(violation);
+            self.object_unless_excused(violation);
         }
         if let Some((member, moment)) = Moment::of(seen) {
             self.aim(member, moment);
@@ -355,8 +370,11 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Passes an event of a member's shell to the observer.
     pub(super) fn tell_shell(&mut self, seen: &ShellObservation<'_>) {
         let Some(observer) = &mut self.observer else { return };
-        if self.violation.is_none() && !is_in_stray(seen) {
-            self.violation = observer.observe_shell(Time(self.queue.now()), seen).err();
+        if self.violation.is_none()
+            && !is_in_stray(seen)
+            && let Err(violation) = observer.observe_shell(Time(self.queue.now()), seen)
+        {
+            self.object_unless_excused(violation);
         }
     }
 
@@ -367,9 +385,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         released.inspect(|seen| self.tell(seen));
     }
 
-    /// Ends the run with a violation found by the simulator itself.
+    /// Ends the run with a violation found by the simulator itself, unless a limit excuses it.
     pub(super) fn object(&mut self, verdict: Verdict, oracle: &'static str, what: String) {
-        self.violation.get_or_insert(Violation { verdict, oracle, what });
+        self.needs_remedy |= self.object_unless_excused(Violation { verdict, oracle, what });
     }
 
     /// Adds a line to the trace, if lines are wanted.
@@ -390,6 +408,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn open(&mut self, node: usize, known: Vec<Peer>) {
         self.begin_step(node);
         self.nodes[node].disk.failing = None;
+        self.nodes[node].log_changed_at = self.now();
         if std::mem::take(&mut self.nodes[node].is_heard) {
             self.reset_links(node);
         }

@@ -15,6 +15,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::driver::{Event, MILLISECOND, SECOND, World};
 use super::factory::Factory;
+use super::kept::Shown;
 use super::network::Place;
 use super::observe::Observer;
 use super::queue::Class;
@@ -46,6 +47,7 @@ pub(super) struct Truth {
     pub(super) sound: Vec<(MemberId, LogIndex)>,
     /// The members of which those know another disk than the asker's.
     known: Vec<MemberId>,
+    shown: Option<Shown>,
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
@@ -136,6 +138,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             Exchange::Question(url, profile) => self.answer_at(node, url, profile.as_deref()),
             Exchange::Answer(input, truth) => {
                 self.note_replies(node, &input, &truth);
+                self.note_shown(node, truth.shown);
                 self.nodes[node].host.told_of.extend(truth.known);
                 self.turn_life(node, Some(input));
             }
@@ -158,17 +161,15 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// A running member greets a machine, unless its connection has done so.
     pub(super) fn greet(&mut self, at: usize, from: usize) {
         let sender = &self.nodes[from];
-        let Some(life) = sender.host.life.as_ref().filter(|_| sender.is_up()) else { return };
-        if self.nodes[at].host.greeted.contains(&from) {
+        if !sender.is_up() || self.nodes[at].host.greeted.contains(&from) {
             return;
         }
-        let greeting = Greeting {
-            cluster: sender.config.cluster,
-            from: sender.config.member,
-            peer_urls: life.book().own_urls().to_vec(),
-            history: life.history(),
-        };
-        let input = Input::Greeted { greeting, identity: life.identity().cloned() };
+        let (cluster, member) = (sender.config.cluster, sender.config.member);
+        let Some(life) = self.life_of(from) else { return };
+        let peer_urls = life.book().own_urls().to_vec();
+        let greeting = Greeting { cluster, from: member, peer_urls, history: life.history() };
+        let input = Input::Greeted { greeting, identity: life.identity() };
+        self.note_shown(at, self.shown_by(from));
         let known = self.other_disks_known(from, at);
         let receiver = &mut self.nodes[at].host;
         receiver.told_of.extend(known);
@@ -217,8 +218,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             None => {
                 let outcome = reached.first().map(|at| self.members_page(*at, node));
-                let life = reached.first().and_then(|at| self.nodes[*at].host.life.as_ref());
-                let identity = life.and_then(|life| life.identity().cloned());
+                truth.shown = reached.first().and_then(|at| self.shown_by(*at));
+                let identity = reached.first().and_then(|at| self.life_of(*at)?.identity());
                 Input::Answered { url, outcome: outcome.ok_or(NO_CONNECTION.into()), identity }
             }
         };

@@ -9,21 +9,18 @@
 //!
 //! Writes are lost that way, so it happens outside the run, whose oracles would object.
 
-use bytes::Bytes;
 use quorate_core::backup::unattended::{self, Request};
-use quorate_core::backup::{Backup, History, Inventory, Settings, Timeline, Wanted};
+use quorate_core::backup::{Backup, Inventory, Owner, Settings, Timeline, Wanted};
 use quorate_core::config::Peer;
 use quorate_core::rng::sample;
-use quorate_core::schema::{RevisionKey, RowKey, is_adopted, meta};
-use quorate_core::storage::{Table, Write};
+use quorate_core::schema::is_adopted;
 use quorate_core::time::Duration;
 
 use super::bucket::{BucketObservation, Objects};
 use super::factory::Factory;
-use super::mistakes::give_to_new_cluster;
 use super::plan::Setup;
 use super::plan::numbers::ForkWay;
-use super::restores::{Cluster, restore};
+use super::restores::{Cluster, restore_for};
 use super::single::{Directory, Single};
 use super::table::Content;
 
@@ -171,7 +168,7 @@ impl<'a, F: Factory> Forks<'a, F> {
         let newest = self.clusters.last().map(|(cluster, _)| cluster.timeline);
         for timeline in [None, Some(Timeline { id: old_id, key: self.settings.key })] {
             let request = Request { wanted: Wanted::Newest, timeline, given_up: None };
-            match unattended::choose(request, &inventory, &inventory) {
+            match unattended::choose(request, &inventory, &inventory, &Owner::default()) {
                 Ok(chosen) if Some(chosen.id) == newest => self.fired.push("restore-from-newest"),
                 Ok(chosen) => return Err(format!("--restore-from goes back to timeline {chosen}")),
                 Err(_) => self.fired.push("restore-from-refused"),
@@ -182,25 +179,10 @@ impl<'a, F: Factory> Forks<'a, F> {
 
     /// Does what `quorate backup restore --timeline` does, for the member of this directory.
     fn restore(&self, old: &Directory, id: u64, wanted: Wanted) -> Result<Content, String> {
-        let (bucket, timeline) = (self.objects.reader(), Timeline { id, key: self.settings.key });
-        let inventory = Inventory::load(&bucket).map_err(|fault| fault.to_string())?;
-        let contents = inventory.timelines.get(&timeline).ok_or("its timeline is missing")?;
-        let restored = restore(&bucket, contents, wanted, History::Compacted);
-        let restored = restored.map_err(|why| format!("{why:?}"))?;
-        let mut store = Content::copied(&restored.rows).map_err(|fault| fault.what)?;
+        let timeline = Timeline { id, key: self.settings.key };
         let (id, name) = (old.config.member, old.config.name.clone());
-        give_to_new_cluster(
-            &mut store,
-            vec![Peer { id, name, peer_urls: vec!["http://a".into()] }],
-        );
-        let raised = inventory.raised_revision(self.now_ms, false);
-        let key = RowKey { at: RevisionKey::first_of(raised), is_tombstone: false }.encode();
-        store.apply(&[
-            Write { table: Table::Key, key, value: Some(Bytes::new()) },
-            meta::encode_revision(meta::SCHEDULED_COMPACT, raised),
-            inventory.origin_of_restore(timeline, restored.point, raised, self.now_ms).row(),
-        ]);
-        Ok(store)
+        let founder = Peer { id, name, peer_urls: vec!["http://a".into()] };
+        restore_for(&self.objects, timeline, wanted, vec![founder], self.now_ms)
     }
 
     /// Lets a new cluster lead, and all that run write.

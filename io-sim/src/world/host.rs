@@ -8,6 +8,7 @@ use quorate_core::life::{Identity, Life};
 use quorate_core::member::Config;
 use quorate_core::start::Flags;
 
+use super::kept::Ballot;
 use super::spin::Spin;
 use super::strays::Stray;
 
@@ -20,6 +21,12 @@ pub(super) struct Files {
     pub(super) is_first_log: bool,
     pub(super) identity: Option<Identity>,
     pub(super) former: Option<FormerCluster>,
+    /// The advice of a run that has met another history.
+    pub(super) marker: Option<String>,
+    /// Whether a supervisor has started the member again after it had stopped for that.
+    pub(super) was_restarted: bool,
+    /// The first revision of a cluster that this machine has restored from the backup.
+    pub(super) restored_revision: Option<i64>,
     /// When the log was created. No member knows it: it tells the oracles one disk from another.
     pub(super) created_at: u64,
     /// For each member whose messages were taken here: `created_at` of the first sender.
@@ -35,7 +42,10 @@ pub(super) struct Host {
     pub(super) stray: Option<Stray>,
     /// The operator starts no process before this time.
     pub(super) off_until: u64,
+    /// The disk with the log is not mounted before this time.
+    pub(super) log_mounted_at: u64,
     pub(super) life: Option<Life>,
+    pub(super) ballot: Ballot,
     /// The URLs with which its connections have greeted.
     pub(super) greets_with: Vec<String>,
     /// The machines that have greeted in this run, by number.
@@ -61,7 +71,9 @@ impl Host {
             files: Files::default(),
             stray: None,
             off_until: 0,
+            log_mounted_at: 0,
             life: None,
+            ballot: Ballot::default(),
             greets_with: Vec::new(),
             greeted: BTreeSet::new(),
             told_of: BTreeSet::new(),
@@ -80,6 +92,7 @@ impl Host {
     pub(super) fn end(&mut self) {
         self.life = None;
         self.told_of.clear();
+        self.ballot.forget_shown();
         self.close_connections();
     }
 

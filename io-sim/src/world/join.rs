@@ -8,6 +8,7 @@ mod bad_days;
 mod size;
 mod statuses;
 mod steps;
+mod worst_days;
 
 use quorate_core::Request;
 use quorate_core::autopilot::Settings;
@@ -30,6 +31,7 @@ use super::rng::{Purpose, Rng};
 use super::shell_observation::ShellObservation;
 use super::strays::Stray;
 use bad_days::Staging;
+use size::Wanted;
 use steps::Knowledge;
 
 /// The name under which failures are reported.
@@ -46,6 +48,12 @@ pub(super) struct Join {
     successor_urls: Vec<String>,
     /// The size that the operator wants, until a member shows it.
     resize: Option<u32>,
+    /// The size that the operator has asked for last.
+    size: Wanted<usize>,
+    /// The survivors and the downtime, if the next write is to cost the majority.
+    loss: Option<(u64, u64)>,
+    /// When a status has first said that the majority is lost, since the last leader.
+    lost_since: Option<u64>,
     machines: Vec<Machine>,
     /// Since when the cluster has had its size, after the faults.
     sized_since: Option<u64>,
@@ -62,6 +70,8 @@ struct Machine {
     wants_restart_since: Option<u64>,
     /// Whether the operator wants it retired or admitted, once the operator has said so.
     is_to_retire: Option<bool>,
+    /// The same, with what the operator has seen of it.
+    retirement: Wanted<bool>,
     /// Whether its disk is full although the faults are over.
     stays_full: bool,
     /// Whether it has ever changed its address.
@@ -75,8 +85,17 @@ impl Join {
     pub(super) fn copy_list(&mut self, original: &Self) {
         self.names.clone_from(&original.names);
         for (machine, original) in self.machines.iter_mut().zip(&original.machines) {
-            machine.is_to_retire = original.is_to_retire;
+            (machine.is_to_retire, machine.retirement) =
+                (original.is_to_retire, original.retirement);
         }
+        self.size = original.size;
+    }
+
+    /// A recovery or a restore may lose what the operator has seen, and the cluster shrinks.
+    pub(super) fn forget_confirmations(&mut self) {
+        self.size.forget();
+        self.machines.iter_mut().for_each(|machine| machine.retirement.forget());
+        (self.sized_since, self.lost_since) = (None, None);
     }
 
     /// `None` if the cluster runs with etcd's flags.
@@ -92,6 +111,9 @@ impl Join {
                 },
                 successor_urls: Vec::new(),
                 resize: None,
+                size: Wanted::granted(plan.shape.nodes as usize),
+                loss: None,
+                lost_since: None,
                 machines: (0..plan.machines()).map(|_| Machine::default()).collect(),
                 sized_since: None,
                 rng: Rng::new(plan.seed, Purpose::Operator, 0),
@@ -104,6 +126,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// The settings of the autopilot on a machine.
     pub(super) fn join_settings(&self, node: usize) -> Settings {
         let (member, mut settings) = (&self.nodes[node], Settings::default());
+        settings.election_timeout = member.config.election_timeout;
         let Some(join) = &self.join else { return settings };
         settings.name.clone_from(&member.config.name);
         settings.url = member.host.urls.concat();
@@ -113,7 +136,6 @@ impl<F: Factory, O: Observer> World<F, O> {
         };
         settings.initial_voters = self.plan.shape.nodes as usize;
         settings.replace_after = join.replace_after;
-        settings.election_timeout = member.config.election_timeout;
         settings.restore.extend(self.restore_from().map(|_| "the backup"));
         settings
     }
@@ -157,10 +179,12 @@ impl<F: Factory, O: Observer> World<F, O> {
             Setup::Arrive { node, .. } => self.arrive_at_cluster(number(node)),
             Setup::Resize { voters, .. } => {
                 join.resize = Some(voters.clamp(1, 9) as u32);
+                join.size = Wanted::made(voters.clamp(1, 9) as usize, now);
                 self.leader().into_iter().for_each(|leader| self.ask_for_size(leader));
             }
             Setup::Retire { node, is_undone, .. } => {
                 join.machines[number(node)].is_to_retire = Some(is_undone == 0);
+                join.machines[number(node)].retirement = Wanted::made(is_undone == 0, now);
             }
             Setup::Withhold { node, rest, .. } => {
                 join.machines[number(node)].stalled_until = end(rest);
@@ -182,7 +206,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
                 self.order(Request::MemberAdd(MemberAddition { id: BY_HAND, request }));
             }
-            _ => {}
+            other => self.begin_worst_day(other),
         }
     }
 
@@ -239,7 +263,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         {
             self.switch_off(node, 0);
         }
+        self.confirm_requests();
         self.ask_for_status(node);
+        self.follow_advice_to_recover();
         self.ask_for_size(node);
         self.ask_for_retirements(node);
         self.dial_around();
@@ -275,7 +301,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             let what = "a cluster is founded or restored while a listed machine has data";
             self.object(Verdict::Correctness, ORACLE, what.into());
         }
-        if !is_own_cluster && self.cluster.get() != 0 {
+        if !is_own_cluster && self.cluster.get() != 0 && !self.has_staged_keys(node) {
             self.check_second_founding();
         }
         self.cluster = decision.cluster;
@@ -302,7 +328,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.retire(node);
                 self.nodes[node].host.files.former = Some(former);
             }
-            Err(advice) if is_lasting => self.follow_advice(node, &advice),
+            Err(advice) if is_lasting => self.follow_advice(node, &advice, true),
             Err(_) => self.crash(node, RESTART, Stop::Crash),
         }
     }

@@ -7,12 +7,14 @@ use quorate_core::config::Peer;
 use quorate_core::ids::LogIndex;
 use quorate_core::life::{Input, Life, Output};
 use quorate_core::member::{Config, ReplicaInput, StateInput};
+use quorate_core::start::directory::{self, Contents, Refusal, Step};
 use quorate_core::start::{BlankLog, Decision, Opened, Start, StartRefusal};
 use quorate_core::storage::LogContents;
 
 use super::driver::{Event, MILLISECOND, World};
 use super::exchanges::Exchange;
 use super::factory::Factory;
+use super::node::Node;
 use super::observe::{Observer, Verdict};
 use super::queue::Class;
 use super::rng::{Purpose, Rng};
@@ -30,17 +32,24 @@ impl<F: Factory, O: Observer> World<F, O> {
             return;
         }
         self.put_old_copy_back(node);
+        let is_mounted = self.is_log_mounted(node);
+        match self.look_at_directory(node).check() {
+            Ok(()) => {}
+            Err(Refusal::StoreWithoutLog) => return self.start_after(node, RESTART),
+            Err(Refusal::OtherHistory(_)) => return self.move_directory_away(node),
+        }
         let (settings, member) = (self.join_settings(node), &mut self.nodes[node]);
         let place = (node as u64 + 1) << 32 | member.host.run;
         let seed = Rng::new(self.plan.seed, Purpose::Operator, place).bits();
         let mut life = Life::new(settings, member.host.files.identity.clone(), seed);
-        if !member.is_blank() {
+        if is_mounted && !member.is_blank() {
             member.host.life = Some(life);
             return self.open(node, Vec::new());
         }
         let (Config { cluster, member: id, .. }, host) = (&member.config, &mut member.host);
         let log = BlankLog { cluster: *cluster, member: *id, is_first: host.files.is_first_log };
-        let (log, local) = (host.files.has_log.then_some(log), member.clock.local(now));
+        let log = (is_mounted && host.files.has_log).then_some(log);
+        let local = member.clock.local(now);
         if self.join.is_some() {
             life.join(log, host.files.former.clone(), local);
         } else {
@@ -48,6 +57,19 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         host.life = Some(life);
         self.queue.push(now, Class::Machine, Event::Life(node));
+    }
+
+    fn is_log_mounted(&self, node: usize) -> bool {
+        self.nodes[node].host.log_mounted_at <= self.now()
+    }
+
+    fn look_at_directory(&self, node: usize) -> Contents {
+        let Node { host, disk, .. } = &self.nodes[node];
+        Contents {
+            has_log: host.files.has_log && self.is_log_mounted(node),
+            has_rows: disk.store.durable().rows() > 0,
+            marker: host.files.marker.clone(),
+        }
     }
 
     pub(super) fn start_after(&mut self, node: usize, rest: u64) {
@@ -124,6 +146,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             Output::AskProfile { url, profile } => self.ask(node, url, Some(profile)),
             Output::Restore(decision) => self.stage_restore(node, decision),
             Output::Decided(_) if self.nodes[node].is_lost => self.nodes[node].host.end(),
+            // The server creates no log beside a store.
+            Output::Decided(_) if !self.nodes[node].is_blank() => self.switch_off(node, RESTART),
             Output::Decided(outcome) => self.follow_decision(node, outcome),
             Output::Record(identity) => {
                 if let Some(at) = self.nodes[node].disk.pace.file_replaced_at(self.now()) {
@@ -144,7 +168,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.note_announcement(node, &text);
                 self.note(Some(node), || format!("= {text}"));
             }
-            Output::Stop { advice, .. } => self.follow_advice(node, &advice),
+            Output::Stop { advice, is_lasting } => self.follow_advice(node, &advice, is_lasting),
         }
     }
 
@@ -195,15 +219,29 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn create_log(&mut self, node: usize, decision: Decision) {
-        let Decision { cluster, member: id, peers, is_founder, has_served } = decision;
-        let (now, member) = (self.now(), &mut self.nodes[node]);
-        let (config, files) = (&mut member.config, &mut member.host.files);
-        if !files.has_log || (config.cluster, config.member) != (cluster, id) {
-            (files.has_log, files.is_first_log, files.created_at) = (true, false, now);
-        }
-        files.is_first_log |= !has_served;
-        (config.cluster, config.member) = (cluster, id);
+        let staged = self.take_staged(node);
+        let (now, Node { config, host, .. }) = (self.now(), &mut self.nodes[node]);
+        let (cluster, member, is_first) = (config.cluster, config.member, host.files.is_first_log);
+        let log = host.files.has_log.then_some(BlankLog { cluster, member, is_first });
+        let steps = directory::steps(&decision, log, staged.is_some());
+        let Decision { cluster, member, mut peers, is_founder, .. } = decision;
+        (config.cluster, config.member) = (cluster, member);
         config.bootstrap = if is_founder { peers.clone() } else { Vec::new() };
+        for step in &steps {
+            let files = &mut host.files;
+            match step {
+                Step::RemoveBlankLog => (files.has_log, files.is_first_log) = (false, false),
+                Step::CreateLog | Step::InstallRestore => {
+                    (files.has_log, files.created_at) = (true, now);
+                }
+                Step::NoteFirstLog => files.is_first_log = true,
+            }
+        }
+        if let Some(store) = staged.filter(|_| steps.contains(&Step::InstallRestore)) {
+            self.install_restore(node, store);
+            peers.clear();
+        }
+        let member = &mut self.nodes[node];
         member.host.close_connections();
         self.note_told_of_loss(node);
         self.open(node, peers);

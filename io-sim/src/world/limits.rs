@@ -1,10 +1,14 @@
 //! The limits of `docs/identity.md`, which alone excuse a failure.
 //!
-//! No limit keeps a fault away. The simulator notes when a run has crossed one, and goes on. If an
-//! oracle objects later, the run ends and counts as excused. All that clients saw before the
-//! crossing is still checked.
+//! ```text
+//!   crossed --an objection that the limit concerns--> excused --faults end--> remedy --> judged
+//! ```
+//!
+//! No limit keeps a fault away, and none excuses a panic. All that clients saw before the crossing
+//! is still checked. The operator's [remedy](super::remedies) ends the excuse.
 
 use quorate_core::ids::MemberId;
+use quorate_core::time::Time;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::MessageType;
 
@@ -12,7 +16,14 @@ use super::driver::World;
 use super::factory::Factory;
 use super::losses::Lost;
 use super::observe::{Observer, Sent, Verdict, Violation};
+use super::shell_observation::ShellObservation;
 use super::strays::Stray;
+
+/// The oracles that demand progress, which needs a majority.
+const NEED_MAJORITY: [&str; 5] = ["join", "leader", "liveness", "served", "settled"];
+/// The oracles that take all members for those of one history.
+const NEED_ONE_HISTORY: [&str; 8] =
+    ["agreement", "durability", "history", "join", "linear", "membership", "raft", "restore"];
 
 /// A row of the manual's table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +46,18 @@ impl Limit {
             Self::UnnoticedLoss => "limit-emptied",
             Self::Rollback => "limit-rollback",
             Self::Copy => "limit-copy",
+        }
+    }
+
+    /// Whether the manual names this among the consequences.
+    fn concerns(self, violation: &Violation) -> bool {
+        let Violation { verdict, oracle, .. } = violation;
+        match verdict {
+            Verdict::Liveness => NEED_MAJORITY.contains(oracle),
+            _ if self == Self::LostMajority => false,
+            Verdict::Correctness => NEED_ONE_HISTORY.contains(oracle),
+            // A member that meets a second history stops.
+            Verdict::Crash => *oracle == "history",
         }
     }
 }
@@ -82,6 +105,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         {
             self.cross(Limit::Copy);
         }
+        if self.nodes[node].host.stray == Some(Stray::LeftOut) && self.nodes[node].role.is_leader {
+            self.cross(Limit::Rollback);
+        }
     }
 
     /// Notes that machine `at` takes a message of machine `from`.
@@ -119,17 +145,92 @@ impl<F: Factory, O: Observer> World<F, O> {
                 || best.all(|member| lacks_majority(&member.known)))
     }
 
-    /// Returns the violation, or an earlier one, unless a limit excuses it.
-    pub(super) fn unless_excused(&mut self, violation: Violation) -> Option<Violation> {
-        let waits = violation.verdict == Verdict::Liveness && violation.oracle != "spin";
-        let lost = (waits && self.has_lost_majority()).then_some((Limit::LostMajority, u64::MAX));
-        let Some((limit, since)) = self.crossed.or(lost) else { return Some(violation) };
-        let reviewed = self.observer.as_mut().and_then(O::review);
-        if let Some((_, earlier)) = reviewed.filter(|(at, _)| at.0 < since) {
-            return Some(earlier);
+    /// Ends the run with this violation, unless a limit excuses it. Returns whether one does.
+    pub(super) fn object_unless_excused(&mut self, violation: Violation) -> bool {
+        let crossed = self.crossed.map(|(limit, _)| limit);
+        let limit = crossed.or_else(|| self.has_lost_majority().then_some(Limit::LostMajority));
+        let Some(limit) = limit.filter(|limit| limit.concerns(&violation)) else {
+            self.violation.get_or_insert(violation);
+            return false;
+        };
+        if !std::mem::replace(&mut self.is_excused, true) {
+            self.note(None, || format!("! {} excuses: {}", limit.word(), violation.what));
+            self.count_fired(limit.word());
         }
-        self.note(None, || format!("! {} excuses: {}", limit.word(), violation.what));
-        self.count_fired(limit.word());
-        None
+        self.end_first_history();
+        true
+    }
+
+    /// Lets the oracles give their verdict on the history that they have followed from its first
+    /// entry. It may part here, or a recovery or a restore may replace it.
+    pub(super) fn end_first_history(&mut self) {
+        let since = Time(self.crossed.map_or(self.now(), |(_, at)| at));
+        let seen = ShellObservation::HistoryParted { since };
+        if !std::mem::replace(&mut self.has_parted, true)
+            && let Some(observer) = &mut self.observer
+            && let Err(violation) = observer.observe_shell(Time(self.queue.now()), &seen)
+        {
+            self.violation.get_or_insert(violation);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::driver::SECOND;
+    use super::super::factory::Core;
+    use super::super::observe::Observation;
+    use super::super::plan::Setup;
+    use super::super::{Plan, Report, Schedule, Shape, Wanted};
+    use super::*;
+
+    /// Makes one objection at each of these seconds. For the oracle `panic`, it really panics.
+    struct Objector(Vec<(u64, Verdict, &'static str)>);
+
+    impl Observer for Objector {
+        fn observe(&mut self, at: Time, _: &Observation) -> Result<(), Violation> {
+            if self.0.first().is_none_or(|(second, ..)| at.0 < second * SECOND) {
+                return Ok(());
+            }
+            let (_, verdict, oracle) = self.0.remove(0);
+            assert_ne!(oracle, "panic", "a bug");
+            Err(Violation { verdict, oracle, what: String::new() })
+        }
+    }
+
+    /// Empties so many of three machines in second 3. The faults end in second 10.
+    fn run(emptied: u64, objections: &[(u64, Verdict, &'static str)]) -> Report<Objector> {
+        let shape = Shape { seconds: 10, rate: 5, watchers: 1, keepers: 1, ..Shape::R3 };
+        let setup = (0..emptied).map(|node| Setup::Empty { node, at: 3 * SECOND, rest: SECOND });
+        let schedule = Schedule::new(Plan::calm(1, shape), setup.collect());
+        schedule.run(Core::default(), Objector(objections.to_vec()), Wanted::default())
+    }
+
+    fn failure(emptied: u64, objections: &[(u64, Verdict, &'static str)]) -> Option<&'static str> {
+        run(emptied, objections).violation.map(|violation| violation.oracle)
+    }
+
+    #[test]
+    fn limit_excuses_only_the_oracles_that_it_concerns_and_no_panic() {
+        let lost_write = (8, Verdict::Correctness, "raft");
+        assert_eq!(failure(3, &[lost_write]), None);
+        assert_eq!(failure(2, &[lost_write]), Some("raft"));
+        for (verdict, oracle) in [
+            (Verdict::Crash, "panic"),
+            (Verdict::Crash, "halt"),
+            (Verdict::Correctness, "bounds"),
+            (Verdict::Correctness, "kept"),
+            (Verdict::Liveness, "spin"),
+        ] {
+            assert_eq!(failure(3, &[lost_write, (9, verdict, oracle)]), Some(oracle));
+        }
+    }
+
+    #[test]
+    fn remedy_ends_the_excuse() {
+        let report = run(2, &[(9, Verdict::Liveness, "served")]);
+        assert_eq!((&report.violation, report.limit()), (&None, Some("limit-majority")));
+        assert_eq!(report.fired.get("recovered-stopped"), Some(&1));
+        assert_eq!(failure(2, &[(21, Verdict::Liveness, "served")]), Some("served"));
     }
 }

@@ -156,6 +156,9 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Checks whether everything due has happened.
     pub(super) fn check_liveness(&mut self) {
         let now = self.now();
+        if self.needs_remedy {
+            self.apply_remedy();
+        }
         self.start_newcomers();
         self.dial_around();
         match self.phase {
@@ -344,9 +347,16 @@ impl<F: Factory, O: Observer> World<F, O> {
         checked
     }
 
-    fn conclude_all(&mut self) {
-        while let Some((&call, _)) = self.clients.calls.first_key_value() {
+    /// All clients give up the calls that they have made so far.
+    pub(super) fn abandon_calls(&mut self) {
+        for call in Vec::from_iter(self.clients.calls.keys().copied()) {
             self.conclude(call, Outcome::Unknown);
+        }
+    }
+
+    fn conclude_all(&mut self) {
+        while !self.clients.calls.is_empty() {
+            self.abandon_calls();
         }
         let first = self.inside().next();
         self.finish_backups(first.map_or(0, |node| self.nodes[node].applied.0.get()));

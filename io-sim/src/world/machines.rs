@@ -27,7 +27,9 @@ use super::table::Content;
 const COPY_AGE: u64 = 2 * SECOND;
 /// Time for which a server that is asked to stop waits for its successor.
 const HANDOVER_MAX: u64 = 500 * MILLISECOND;
-/// Time between two looks at that handover.
+/// Time for which it then waits for its last uploads.
+const UPLOADS_MAX: u64 = 5 * SECOND;
+/// Time between two looks at both.
 const HANDOVER_POLL: u64 = 10 * MILLISECOND;
 
 /// A copy of a member's directory.
@@ -42,6 +44,8 @@ pub(super) struct OldCopy {
     members: Arc<[pb::Member]>,
     /// Whether it takes the directory's place at the next start.
     is_due: bool,
+    /// The number of recoveries and restores before it.
+    remedies: u64,
 }
 
 /// A later step of something that the operator has begun.
@@ -50,8 +54,12 @@ pub(super) enum Sequel {
     StopForCopy(u64),
     /// The machine gets this directory, and is off for that long.
     RollBack(Box<OldCopy>, u64),
-    /// The member stops by the first time, for as long as the second.
+    /// The member hands over by the first time, and then stops for as long as the second.
     Stop(u64, u64),
+    /// The same for its last uploads, in the run of this number.
+    Upload { by: u64, rest: u64, boot: u64 },
+    /// All machines but those in this bit mask lose power and their disks, for that long.
+    LoseOthers(u64, u64),
     /// The machine is emptied, and is off for that long.
     Empty(u64),
 }
@@ -84,12 +92,13 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    fn schedule_sequel(&mut self, node: usize, at: u64, sequel: Sequel) {
+    pub(super) fn schedule_sequel(&mut self, node: usize, at: u64, sequel: Sequel) {
         self.queue.push(at, Class::Fault, Event::Sequel(node, sequel));
     }
 
     pub(super) fn go_on_operating(&mut self, node: usize, sequel: Sequel) {
         match sequel {
+            Sequel::Upload { by, rest, boot } => self.finish_uploads(node, by, rest, boot),
             _ if self.phase != Phase::Faults => {}
             Sequel::StopForCopy(rest) => {
                 let member = &mut self.nodes[node];
@@ -108,7 +117,16 @@ impl<F: Factory, O: Observer> World<F, O> {
             Sequel::Stop(by, rest) if self.now() < by && self.nodes[node].role.is_leader => {
                 self.schedule_sequel(node, self.now() + HANDOVER_POLL, Sequel::Stop(by, rest));
             }
-            Sequel::Stop(_, rest) => self.switch_off(node, rest),
+            Sequel::Stop(_, rest) => {
+                let (by, boot) = (self.now() + UPLOADS_MAX, self.nodes[node].boot);
+                self.finish_uploads(node, by, rest, boot);
+            }
+            Sequel::LoseOthers(survivors, rest) => {
+                for other in (0..self.nodes.len()).filter(|other| survivors >> other & 1 == 0) {
+                    self.stop(other, Stop::Crash, false);
+                    self.empty(other, rest);
+                }
+            }
             Sequel::Empty(rest) => self.empty(node, rest),
         }
     }
@@ -140,6 +158,16 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.give_replica(node, ReplicaInput::TransferLeader { to: None, why });
         }
         self.go_on_operating(node, Sequel::Stop(self.now() + HANDOVER_MAX, rest));
+    }
+
+    /// Ends the process once its backup has stopped, or the time for that or the faults is over.
+    fn finish_uploads(&mut self, node: usize, by: u64, rest: u64, boot: u64) {
+        let next = self.now() + HANDOVER_POLL;
+        let may_wait = self.nodes[node].boot == boot && next < by.min(self.plan.healing());
+        if may_wait && !self.stop_backup(node) {
+            return self.schedule_sequel(node, next, Sequel::Upload { by, rest, boot });
+        }
+        self.switch_off(node, rest);
     }
 
     /// Ends the process, whose last messages still arrive. None starts for that long.
@@ -184,6 +212,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             files: member.host.files.clone(),
             members: Arc::clone(&member.known),
             is_due: false,
+            remedies: self.commits.remedies,
         })
     }
 
@@ -208,7 +237,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Gives a machine that is off the copy in place of its directory.
     pub(super) fn roll_back(&mut self, node: usize, copy: OldCopy) {
-        let OldCopy { cluster, member: id, log, store, files, members, .. } = copy;
+        let OldCopy { cluster, member: id, log, store, files, members, remedies, .. } = copy;
         let is_elsewhere = self.have_others_all(node, &members);
         self.lose_disk(node);
         let is_second = self.machine_of(id).is_some_and(|other| other != node);
@@ -217,10 +246,13 @@ impl<F: Factory, O: Observer> World<F, O> {
         let is_alone = has_other_voters(&log, MemberId(0)) && !has_other_voters(&log, id);
         let is_outgrown = self.member_list.voters().iter().any(|voter| *voter != id);
         let fork = (is_alone && is_outgrown).then_some(Stray::Fork(last));
-        let stray = if is_second { Some(Stray::Copy) } else { fork };
+        let is_replaced = remedies < self.commits.remedies;
+        let is_left_out = cluster != self.cluster || !self.member_list.contains(id);
+        let left_out = (is_replaced && is_left_out).then_some(Stray::LeftOut);
+        let stray = if is_second { Some(Stray::Copy) } else { left_out.or(fork) };
         if stray.is_none() {
             self.note_old_copy(id, is_elsewhere);
-            if is_alone {
+            if is_alone || is_replaced {
                 self.cross(Limit::Rollback);
             }
         }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use quorate_core::View;
 use quorate_core::ids::{LogIndex, MemberId};
-use quorate_core::member::MemberKind;
+use quorate_core::member::{Facts, MemberKind};
 use quorate_proto::etcdserverpb as pb;
 
 use super::driver::{Event, Phase, World};
@@ -70,6 +70,16 @@ impl MemberList {
         }
     }
 
+    /// The list of a member with these facts, once it has applied its recovery up to that entry.
+    pub(super) fn recovered(facts: &Facts, applied: LogIndex) -> Self {
+        let is_own = |member: &pb::Member| member.id == facts.member.get();
+        let (own, others): (Vec<_>, Vec<_>) = facts.members.iter().cloned().partition(is_own);
+        let members = own.into_iter().map(|own| pb::Member { is_learner: false, ..own }).collect();
+        let removed = others.iter().map(|other| MemberId(other.id));
+        let removed = removed.chain(facts.removed.iter().copied()).collect();
+        Self { applied, members, removed, before: Vec::new() }
+    }
+
     /// Replaces this list by a newer one.
     fn renew(&mut self, newer: Self) {
         let mut before = std::mem::take(&mut self.before);
@@ -109,6 +119,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         if !self.nodes[node].is_member() {
             return;
+        }
+        self.commits.revision_max = self.commits.revision_max.max(view.kv().revision().get());
+        if facts.role.leader.is_some() {
+            self.nodes[node].host.ballot.forget_shown();
         }
         if facts.history.first_entry != 0 {
             self.has_begun = true;

@@ -14,7 +14,7 @@ use quorate_core::storage::{
 use quorate_core::time::Time;
 use quorate_proto::raftpb::ConfState;
 
-use super::driver::{MILLISECOND, World};
+use super::driver::{MILLISECOND, Phase, World};
 use super::factory::Factory;
 use super::limits::Limit;
 use super::member_config::{first_members, id_base};
@@ -47,6 +47,12 @@ pub(super) fn give_to_new_cluster(store: &mut Content, peers: Vec<Peer>) -> Snap
     metadata
 }
 
+/// The log beside a store that was restored at this position.
+pub(super) fn log_of_restore(metadata: SnapshotMetadata) -> LogContents {
+    let hard_state = HardState { term: Term(1), vote: 1, commit: metadata.index };
+    LogContents { metadata, hard_state, entries: Vec::new() }
+}
+
 impl<F: Factory, O: Observer> World<F, O> {
     /// Changes the flags of a member that gets an empty disk.
     pub(super) fn choose_flags(&mut self, node: usize, replacement: Replacement) {
@@ -76,17 +82,16 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Gives a member that has an empty disk these rows, as `utl snapshot restore` does.
     pub(super) fn restore(&mut self, node: usize, mut store: Content) {
         let peers = first_members(&self.plan, &self.setup);
-        let metadata = give_to_new_cluster(&mut store, peers);
-        let hard_state = HardState { term: Term(1), vote: 1, commit: metadata.index };
-        let log = LogContents { metadata, hard_state, entries: Vec::new() };
+        let log = log_of_restore(give_to_new_cluster(&mut store, peers));
         self.has_restored = true;
         self.nodes[node].restored_at = Some(store.revision());
         self.nodes[node].fill_disk(log, store);
     }
 
     /// A member stops because of another history, or as a copy. That is right only if it has
-    /// not the cluster's data; its operator then starts it on an empty directory.
-    pub(super) fn follow_advice(&mut self, node: usize, advice: &str) {
+    /// not the cluster's data; its operator then starts it on an empty directory. Now and then, a
+    /// supervisor is quicker, and starts it with its data. A stop that `is_lasting` prevents that.
+    pub(super) fn follow_advice(&mut self, node: usize, advice: &str, is_lasting: bool) {
         let member = &self.nodes[node];
         let is_sound = member.host.stray.is_none_or(|stray| stray == Stray::Successor);
         let is_sound = is_sound && member.restored_at.is_none();
@@ -103,11 +108,18 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.cross(Limit::Copy);
             }
             let what = format!("member {id} has its cluster's history, but stops: {advice}");
-            return self.object(Verdict::Crash, "history", what);
+            self.object(Verdict::Crash, "history", what);
         }
         self.note(Some(node), || format!("= {advice}"));
         self.count_fired("other-history");
-        self.move_directory_away(node);
+        let member = &mut self.nodes[node];
+        member.host.files.marker = is_lasting.then(|| advice.to_owned());
+        if member.host.files.was_restarted || self.phase != Phase::Faults || member.rng.one_in(2) {
+            return self.move_directory_away(node);
+        }
+        member.host.files.was_restarted = true;
+        self.count_fired("restarted-with-data");
+        self.switch_off(node, READING);
     }
 
     /// The operator empties a machine that has the wrong data, and corrects its flags.

@@ -11,8 +11,8 @@
 //! ```
 //!
 //! Reading order: [`plan`], `node`, `driver`, `member_loop`, `order`, `life`, `outputs`, `faults`,
-//! `losses`, `mistakes`, `machines`, `limits`, `client`, `actors`, `operator`, `membership`,
-//! `join`, `liveness_phase`, `rest`, [`run`](mod@run).
+//! `losses`, `mistakes`, `machines`, `limits`, `kept`, `remedies`, `client`, `actors`,
+//! `operator`, `membership`, `join`, `liveness_phase`, `rest`, [`run`](mod@run).
 //!
 //! Invariants:
 //! - the same plan gives the same trace: random numbers are drawn by key, and the queue defines the
@@ -52,6 +52,7 @@ mod forks;
 mod host;
 mod inbox;
 mod join;
+mod kept;
 mod last_requests;
 mod leadership;
 mod life;
@@ -86,6 +87,7 @@ mod recorded;
 #[doc(hidden)]
 pub mod recording;
 mod releases;
+mod remedies;
 mod rest;
 #[doc(hidden)]
 pub mod restores;

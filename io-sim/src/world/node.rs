@@ -114,7 +114,7 @@ pub(super) struct Node<F: Factory> {
     /// this peer URL.
     pub(super) awaits: Option<String>,
     /// Like `awaits`, for the next member on this machine, once the present one is gone.
-    awaits_next: Option<String>,
+    pub(super) awaits_next: Option<String>,
     /// The URL of the last member on this machine, until another gets it.
     pub(super) former_url: Option<String>,
     /// The members it has been.
@@ -125,6 +125,8 @@ pub(super) struct Node<F: Factory> {
     pub(super) acknowledged: LogIndex,
     /// The highest term in which it has sent a message since it has this disk.
     pub(super) term: Term,
+    /// When its log was last opened, or got entries.
+    pub(super) log_changed_at: u64,
     pub(super) host: Host,
     /// Whether this member has had another disk before.
     pub(super) has_lost_disk: bool,
@@ -191,6 +193,7 @@ impl<F: Factory> Node<F> {
             applied: (LogIndex(0), 0),
             acknowledged: LogIndex(0),
             term: Term(0),
+            log_changed_at: 0,
             host,
             has_lost_disk: false,
             restored_at: None,
@@ -286,13 +289,18 @@ impl<F: Factory> Node<F> {
         let LogContents { metadata, hard_state, entries } = log;
         let snapshot = (metadata.index > LogIndex(0)).then_some(metadata);
         let persist = Persist { number: 1, hard_state: Some(hard_state), entries, snapshot };
-        self.disk.log.write(persist, Some(store.clone()));
-        self.disk.log.begin();
-        self.disk.log.complete();
-        self.disk.log.crash(self.disk.pace.rng());
+        self.write_offline(persist, Some(store.clone()));
         self.disk.store.crash(self.disk.pace.rng(), Some(store));
         self.host.files.has_log = true;
         self.log_is_from_etcd = Some(self.config.log_is_from_etcd);
+    }
+
+    /// Writes to the log of a member that is down, as a tool does.
+    pub(super) fn write_offline(&mut self, persist: Persist, snapshot: Option<Content>) {
+        self.disk.log.write(persist, snapshot);
+        self.disk.log.begin();
+        self.disk.log.complete();
+        self.disk.log.crash(self.disk.pace.rng());
     }
 
     /// Gives a new machine the flags, the clock and all files of another one.
@@ -317,8 +325,8 @@ impl<F: Factory> Node<F> {
 
     /// The history of a store that was restored, as its state finds it.
     pub(super) fn restored_history(&self) -> HistoryId {
-        let first_revision = self.restored_at.map_or(0, i64::unsigned_abs);
-        HistoryId { first_revision, first_entry: 0 }
+        let revision = self.restored_at.or(self.host.files.restored_revision);
+        HistoryId { first_revision: revision.map_or(0, i64::unsigned_abs), first_entry: 0 }
     }
 
     fn empty_disk(&mut self) {

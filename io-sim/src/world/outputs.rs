@@ -44,6 +44,9 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.send_raft(node, to, announcement, Some(snapshot));
             }
             ReplicaOutput::Persist(batch) => {
+                if !batch.entries.is_empty() || batch.snapshot.is_some() {
+                    self.nodes[node].log_changed_at = now;
+                }
                 if let Some(metadata) = &batch.snapshot {
                     self.nodes[node].conf_state_index.raise(metadata.index);
                     self.calm.disturbed_at = now;
@@ -142,6 +145,14 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.tell_shell(&ShellObservation::FollowersFound { member, clock, followers });
         }
         Observation::of_message(member, &message).inspect(|seen| self.tell(seen));
+        match &message {
+            ToState::Role(role) if role.leader.is_some() => {
+                self.check_election(node);
+                self.nodes[node].host.ballot.forget_shown();
+            }
+            ToState::Committed { entries } => self.note_commits(node, entries),
+            _ => {}
+        }
         self.give_state(node, StateInput::FromReplica(message));
     }
 
@@ -193,6 +204,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     ) {
         let sent = Sent::of(self.nodes[node].id(), to, &message);
         self.note_promise(node, sent);
+        self.note_vote(node, sent);
         self.note_acknowledgement(node, sent);
         if !matches!(sent.kind, MessageType::MsgPreVote | MessageType::MsgPreVoteResp) {
             self.nodes[node].term = sent.term.max(self.nodes[node].term);
@@ -232,6 +244,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         if result.is_ok() {
             self.tell(&Observation::Acknowledged { member: self.nodes[node].id(), call });
             self.tell_compacted(node, call);
+        }
+        if matches!(result, Ok(Response::Put(_))) {
+            self.note_written();
         }
         match Outcome::of(result) {
             Ok(outcome) => self.answer(node, call, outcome),

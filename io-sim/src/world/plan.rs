@@ -28,6 +28,7 @@ pub(super) mod numbers;
 mod schedule;
 mod setup;
 mod text;
+mod worst_days;
 
 pub use calls::ClientCall;
 pub use numbers::{Direction, Replacement};

@@ -2,10 +2,15 @@
 
 use bytes::Bytes;
 use quorate_core::backup::{
-    BucketRead, Catalog, Contents, Fault, Found, History, NotFound, Point, Wanted,
+    BucketRead, Catalog, Contents, Fault, Found, History, Inventory, NotFound, Point, Timeline,
+    Wanted,
 };
-use quorate_core::storage::{Rows, Table};
+use quorate_core::config::Peer;
+use quorate_core::schema::{RevisionKey, RowKey, kept_settings, meta};
+use quorate_core::storage::{Rows, Table, Write};
 
+use super::bucket::Objects;
+use super::mistakes::give_to_new_cluster;
 use super::table::Content;
 
 /// The result of a restore.
@@ -58,6 +63,32 @@ pub fn restore(
             result => return result,
         }
     }
+}
+
+/// The store with which these founders begin a cluster from a timeline, at this time of day.
+pub(super) fn restore_for(
+    objects: &Objects,
+    timeline: Timeline,
+    wanted: Wanted,
+    founders: Vec<Peer>,
+    now_ms: u64,
+) -> Result<Content, String> {
+    let bucket = objects.reader();
+    let inventory = Inventory::load(&bucket).map_err(|fault| fault.to_string())?;
+    let contents = inventory.timelines.get(&timeline).ok_or("its timeline is missing")?;
+    let restored = restore(&bucket, contents, wanted, History::Compacted);
+    let restored = restored.map_err(|why| format!("{why:?}"))?;
+    let mut store = Content::copied(&restored.rows).map_err(|fault| fault.what)?;
+    give_to_new_cluster(&mut store, founders);
+    store.apply(&kept_settings(&restored.rows).map_err(|fault| fault.what)?);
+    let raised = inventory.raised_revision(now_ms, false);
+    let key = RowKey { at: RevisionKey::first_of(raised), is_tombstone: false }.encode();
+    store.apply(&[
+        Write { table: Table::Key, key, value: Some(Bytes::new()) },
+        meta::encode_revision(meta::SCHEDULED_COMPACT, raised),
+        inventory.origin_of_restore(timeline, restored.point, raised, now_ms).row(),
+    ]);
+    Ok(store)
 }
 
 fn read(bucket: &dyn BucketRead, found: &Found, history: History) -> Result<Restored, Fault> {

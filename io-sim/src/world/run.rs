@@ -38,7 +38,7 @@ pub struct Report<O> {
 }
 
 impl<O> Report<O> {
-    /// The stated limit that has excused a violation, and so has ended the run early.
+    /// The stated limit that has excused an objection.
     pub fn limit(&self) -> Option<&'static str> {
         self.fired.keys().copied().find(|word| word.starts_with("limit-"))
     }
@@ -84,7 +84,6 @@ fn run_world<F: Factory>(
 ) -> Report<()> {
     let mut world = World::of(schedule, factory, observer, wanted);
     let violation = world.run_caught(u64::MAX).err();
-    let violation = violation.and_then(|violation| world.unless_excused(violation));
     let ended_at = world.now();
     let (events, network) = world.counts();
     Report {

@@ -255,6 +255,13 @@ pub enum ShellObservation<'a> {
         /// Whether the client repeats each refused call.
         repeats: bool,
     },
+    /// A stated limit, a recovery or a restore may take acknowledged writes away. An oracle that
+    /// follows one history gives its verdict now, and judges no later event.
+    #[non_exhaustive]
+    HistoryParted {
+        /// Each earlier event must be right.
+        since: Time,
+    },
     /// Time has passed.
     #[non_exhaustive]
     Elapsed {

@@ -22,6 +22,8 @@ pub(super) enum Stray {
     Mistaken,
     /// It belongs to a cluster that was founded at the former addresses of the first one.
     Successor,
+    /// A recovery or a restore has gone on without it.
+    LeftOut,
 }
 
 pub(super) const fn is_about_stray(seen: &Observation) -> bool {

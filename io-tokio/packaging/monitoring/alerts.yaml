@@ -117,6 +117,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has not found the last leader's backup: members may have different folders or keys"
+      - alert: QuorateBackupOtherWriter
+        expr: quorate_backup_other_writer == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "another cluster writes to the backup location of {{ $labels.job }}"
       - alert: QuorateOtherCluster
         expr: quorate_other_cluster == 1
         for: 1m

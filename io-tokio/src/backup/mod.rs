@@ -13,6 +13,7 @@
 mod bucket;
 mod control;
 mod envelope;
+mod host;
 mod http;
 mod location;
 #[cfg(feature = "internal")]
@@ -31,6 +32,7 @@ pub use crate::clock::now_ms;
 pub use bucket::{Listing, ObjectBucket};
 pub(crate) use control::Control;
 pub use envelope::{Key, open, seal};
+pub(crate) use host::{Addresses, Host};
 pub use location::Location;
 pub(crate) use service::{Running, Service};
 

@@ -16,12 +16,12 @@ use quorate_core::backup::{
 };
 use quorate_core::disk_budget::Work;
 use quorate_core::time::Time;
-use quorate_core::{Machine as _, Request};
+use quorate_core::{Machine as _, Request, life};
 use tokio::runtime::Handle;
 use tracing::{error, info, warn};
 
 use super::tap::Tap;
-use super::{BackupSettings, Control, Key, Location, ObjectBucket, now_ms};
+use super::{BackupSettings, Control, Host, Key, Location, ObjectBucket, now_ms};
 use crate::background;
 use crate::clock::Clock;
 use crate::disk::budget::Claim;
@@ -101,8 +101,9 @@ impl Service {
     pub(crate) fn start(
         self,
         core: CoreHandle,
+        host: Host,
         metrics: Arc<Metrics>,
-        runtime: Handle,
+        runtime: &Handle,
         end_member: impl FnOnce() + Send + 'static,
     ) -> io::Result<Running> {
         let workers = WORKERS.into_iter().map(|(name, niceness)| {
@@ -122,14 +123,16 @@ impl Service {
             Ok((jobs, background::start(name, niceness, work)?))
         });
         let (workers, threads) = workers.collect::<io::Result<(Vec<_>, Vec<_>)>>()?;
-        let (machine, sender) = (Backup::new(self.settings), self.sender.clone());
+        let (mut machine, sender) = (Backup::new(self.settings), self.sender.clone());
+        host.restore.inspect(|request| machine.set_restoring(request.given_up));
         let (clock, logged) = (Clock::start(), LastLogged::default());
         let driver = Driver {
             machine,
             workers,
             core,
+            host,
             metrics,
-            runtime,
+            runtime: runtime.clone(),
             clock,
             logged,
             leads: false,
@@ -156,6 +159,7 @@ struct Driver {
     machine: Backup,
     workers: Vec<Sender<Job>>,
     core: CoreHandle,
+    host: Host,
     metrics: Arc<Metrics>,
     runtime: Handle,
     clock: Clock,
@@ -228,6 +232,9 @@ impl Driver {
         // The clock is read last, so that no change is later.
         let ((changes, leads), now) = (self.service.tap.take(), self.clock.now());
         self.leads = leads.is_some();
+        if self.leads {
+            self.machine.set_owner(self.host.owner(&self.core.newest_facts()));
+        }
         self.machine.set_time_of_day(now, now_ms());
         self.machine.handle_news(now, changes, leads);
         now
@@ -278,6 +285,15 @@ impl Driver {
                  the bucket was away, give all members the same --backup-url, on storage that \
                  they share"
             ),
+            Notice::OtherWriter { timeline, .. } if self.logged.is_due("other writer") => warn!(
+                %timeline,
+                "another cluster has written to this cluster's --backup-url. If that is a copy, \
+                 give it its own --backup-url, and remove its timeline; `quorate backup status` \
+                 shows where it began"
+            ),
+            Notice::Superseded(successor) => {
+                self.host.life.handle(life::Input::Superseded(successor));
+            }
             Notice::Branch(origin) => self.begin_timeline(&origin),
             _ => {}
         }

@@ -41,6 +41,7 @@ mod tree;
 mod write;
 
 pub use read::BoltFile;
+pub(crate) use write::as_saved;
 pub use write::{BoltSnapshot, PIECE_BYTES, as_etcds};
 
 /// Length of the checksum after a snapshot's database.

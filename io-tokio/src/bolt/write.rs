@@ -36,7 +36,15 @@ pub struct BoltSnapshot {
 impl BoltSnapshot {
     /// Prepares a database with the rows that etcd would have. Reads all rows to measure them.
     pub fn measure(rows: &Arc<dyn StateRead>) -> Result<Self, StorageFault> {
-        let rows: Arc<dyn StateRead> = Arc::new(as_etcds(rows)?);
+        Self::of(Arc::new(as_etcds(rows)?))
+    }
+
+    /// Like [`measure`](Self::measure), with the settings that a restore keeps. etcd ignores those.
+    pub fn measure_saved(rows: &Arc<dyn StateRead>) -> Result<Self, StorageFault> {
+        Self::of(Arc::new(as_saved(rows)?))
+    }
+
+    fn of(rows: Arc<dyn StateRead>) -> Result<Self, StorageFault> {
         let mut measuring = Pass::new(Arc::clone(&rows));
         let root = loop {
             if let Some(root) = measuring.step()? {
@@ -125,6 +133,11 @@ pub fn as_etcds(rows: &Arc<dyn StateRead>) -> Result<Overlay, StorageFault> {
     };
     let leases = schema::grant_indexes::stripped_rows(rows.as_ref())?;
     Ok(Overlay::new(Arc::clone(rows), changed.map(write).chain(leases)))
+}
+
+/// The rows of [`as_etcds`], with the limits, the quota and the retired names.
+pub(crate) fn as_saved(rows: &Arc<dyn StateRead>) -> Result<Overlay, StorageFault> {
+    Ok(Overlay::new(Arc::new(as_etcds(rows)?), schema::kept_settings(rows.as_ref())?))
 }
 
 /// One pass over all rows.

@@ -1,31 +1,19 @@
-//! `--force-new-cluster`: makes a surviving member the only one after the others are lost.
-//!
-//! ```text
-//! log     ... committed | uncommitted entries | new entries
-//!                         kept, now committed   each removes another member; the last one
-//!                                               begins a timeline of the backup
-//! ```
-//!
-//! The lost quorum may have acknowledged entries that the survivor does not know to be committed.
-//! They are therefore kept; etcd discards them.
-//!
-//! See etcd v3.7.1 `server/etcdserver/bootstrap.go` (bootstrapConfigFromWAL)
+//! `--force-new-cluster` and `recover`: writes the entries by which a surviving member becomes the
+//! only one. The core plans them.
 
 #[doc(hidden)]
 pub use crate::released::in_bootstrap_force_new_cluster::*;
 
 use std::sync::Arc;
 
-use quorate_core::backup::{Cause, Origin};
 use quorate_core::error::StorageFault;
 use quorate_core::ids::{LogIndex, MemberId, Term};
 use quorate_core::member::Config;
-use quorate_core::membership::force_new_cluster;
 use quorate_core::output::Persist;
+use quorate_core::recovery::{Additions, Replay, Revisions};
 use quorate_core::storage::{Entry, HardState, LogContents, SnapshotMetadata, StateRead};
 use quorate_proto::etcdserverpb as pb;
 
-use super::replay::Replayed;
 use crate::clock::now_ms;
 use crate::disk::LogWrite;
 
@@ -42,6 +30,8 @@ pub struct Plan {
     pub revision: i64,
     /// The members that will be removed.
     pub removed: Vec<pb::Member>,
+    /// The revision from which the member goes on.
+    first_revision: i64,
     entries: Vec<Entry>,
     hard_state: HardState,
 }
@@ -53,40 +43,35 @@ impl Plan {
     /// The store or the log cannot be used, or the member was removed from its cluster.
     pub fn of(
         config: &Config,
-        (stored, snapshot): (&SnapshotMetadata, Arc<dyn StateRead>),
+        stored: (&SnapshotMetadata, Arc<dyn StateRead>),
         log: &LogContents,
     ) -> Result<Self, String> {
-        let Replayed { last: (index, last_term), view, .. } =
-            Replayed::of(config, (stored, snapshot), log)?;
-        let members: &[pb::Member] = &view.facts().members;
-        let term = last_term.max(log.hard_state.term);
-        let own = members.iter().find(|one| one.id == config.member.get());
-        let entries = force_new_cluster(config.member, members, (index, term));
-        let (own, mut entries) = own.zip(entries).ok_or_else(|| {
-            let member = config.member;
-            format!(
-                "the log of member {member} does not list it as a member: it was removed, or never \
-             joined its cluster; use a member that `member list` showed last. If none is left, \
-             run `quorate utl snapshot save --data-dir` on this one, and restore the snapshot"
-            )
-        })?;
-        let revision = view.kv().revision().get();
-        let origin = Origin::branch(
-            Cause::Recovery,
-            view.facts().timeline,
-            revision,
-            now_ms(),
-            rand::random(),
-        );
-        entries.push(origin.entry(own, (entries.last().map_or(index, |it| it.index), term)));
+        Self::with_revisions(config, stored, log, Revisions::RaisedUnlessAlone)
+    }
+
+    /// Like [`of`](Self::of), with a choice of the revisions.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn with_revisions(
+        config: &Config,
+        (stored, snapshot): (&SnapshotMetadata, Arc<dyn StateRead>),
+        log: &LogContents,
+        revisions: Revisions,
+    ) -> Result<Self, String> {
+        let replay = Replay::of(config, snapshot, log)?;
+        let Additions { entries, hard_state, removed, revision: first_revision } =
+            replay.plan_recovery(log.hard_state, revisions, now_ms(), rand::random())?;
+        let (last, last_term) = replay.last;
         Ok(Self {
-            last: index,
+            last,
             last_term,
-            kept: index.get().saturating_sub(log.hard_state.commit.max(stored.index).get()),
-            revision,
-            removed: members.iter().filter(|one| one.id != config.member.get()).cloned().collect(),
-            hard_state: new_hard_state(log.hard_state, index, term, entries.len() as u64),
+            kept: last.get().saturating_sub(log.hard_state.commit.max(stored.index).get()),
+            revision: replay.view.kv().revision().get(),
+            removed,
+            first_revision,
             entries,
+            hard_state,
         })
     }
 
@@ -119,16 +104,14 @@ impl Plan {
             [] => "there is no other member to remove".to_owned(),
             names => format!("permanently removes {}", names.join(", ")),
         };
+        let raised = match self.first_revision {
+            first if first == self.revision => String::new(),
+            first => format!("; revisions go on from {first}, and older ones count as compacted"),
+        };
         format!(
             "member {member} becomes the only member, at entry {} of term {} (revision {}; keeps \
-             {} entries that were not known to be committed); {removed}",
+             {} entries that were not known to be committed); {removed}{raised}",
             self.last, self.last_term, self.revision, self.kept
         )
     }
-}
-
-/// Commits the whole log without a vote. The old vote only counts in its own term.
-fn new_hard_state(old: HardState, index: LogIndex, term: Term, more: u64) -> HardState {
-    let vote = if old.term == term { old.vote } else { 0 };
-    HardState { term, vote, commit: LogIndex(index.get() + more) }
 }

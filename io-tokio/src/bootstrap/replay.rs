@@ -7,16 +7,13 @@ pub use crate::released::in_bootstrap_replay::*;
 
 use std::sync::Arc;
 
+use quorate_core::View;
 use quorate_core::ids::{LogIndex, Term};
-use quorate_core::member::{Config, State, StateInput, StateOutput, ToState};
-use quorate_core::storage::{Entry, LogContents, SnapshotMetadata, StateRead};
-use quorate_core::time::Time;
-use quorate_core::{Machine, View};
+use quorate_core::member::Config;
+use quorate_core::recovery::Replay;
+use quorate_core::storage::{LogContents, SnapshotMetadata, StateRead};
 
 use crate::overlay::Overlay;
-
-/// Entries applied in one step.
-const ENTRIES_AT_ONCE: usize = 1_000;
 
 /// The state after the last entry of a log.
 pub struct Replayed {
@@ -35,40 +32,10 @@ impl Replayed {
     /// The store or an entry cannot be used.
     pub fn of(
         config: &Config,
-        (stored, snapshot): (&SnapshotMetadata, Arc<dyn StateRead>),
+        (_, snapshot): (&SnapshotMetadata, Arc<dyn StateRead>),
         log: &LogContents,
     ) -> Result<Self, String> {
-        let opened = State::open(config, Arc::clone(&snapshot), Time::ZERO);
-        let mut state = opened.map_err(|fault| fault.what)?;
-        let missing: Vec<Entry> =
-            log.entries.iter().filter(|entry| entry.index > stored.index).cloned().collect();
-        let (mut view, mut writes) = (None, Vec::new());
-        let mut drain = |state: &mut State| {
-            while let Some(output) = state.poll_output() {
-                match output {
-                    StateOutput::Publish(newer) => view = Some(newer),
-                    StateOutput::Store(batch) => writes.extend(batch.writes),
-                    StateOutput::Halt(fault) => return Err(fault.what),
-                    _ => {}
-                }
-            }
-            Ok(())
-        };
-        drain(&mut state)?;
-        for entries in missing.chunks(ENTRIES_AT_ONCE) {
-            state.handle(
-                Time::ZERO,
-                StateInput::FromReplica(ToState::Committed { entries: entries.to_vec() }),
-            );
-            drain(&mut state)?;
-        }
-        Ok(Self {
-            last: match log.entries.last() {
-                Some(entry) => (entry.index, entry.term),
-                None => (log.metadata.index, log.metadata.term),
-            },
-            view: view.ok_or_else(|| "the store cannot be read".to_owned())?,
-            rows: Arc::new(Overlay::new(snapshot, writes)),
-        })
+        let Replay { last, view, writes, .. } = Replay::of(config, Arc::clone(&snapshot), log)?;
+        Ok(Self { last, view, rows: Arc::new(Overlay::new(snapshot, writes)) })
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_core::backup::unattended::Request;
-use quorate_core::backup::{Timeline, Wanted};
+use quorate_core::backup::{Owner, Timeline, Wanted};
 
 use super::parse::CliError;
 use super::security::list;
@@ -57,7 +57,8 @@ pub(super) fn restore(flags: &Flags) -> Result<Option<RestoreSettings>, CliError
     let request = parse_request(&flags.restore_at, flags.restore_timeline.trim());
     let request = request.map_err(CliError::settings)?;
     let destination = backup(flags)?.map(|backup| backup.location);
-    Ok(Some(RestoreSettings { source, request, key_file: key_file(flags), destination }))
+    let owner = Owner::default();
+    Ok(Some(RestoreSettings { source, request, key_file: key_file(flags), destination, owner }))
 }
 
 fn parse_request(at: &str, timelines: &str) -> Result<Request, String> {

@@ -17,8 +17,8 @@ use super::parse::CliError;
 use super::security::{FromSecret, Listening, secure};
 use super::table::{Flags, TABLE};
 use crate::address::{Address, Url, parse_members, parse_urls};
-use crate::backup::BackupSettings;
 use crate::backup::restore::RestoreSettings;
+use crate::backup::{Addresses, BackupSettings};
 use crate::grpc::SlowThresholds;
 use crate::http::{Access, Listed};
 use crate::logging::{AuditSettings, LogFormat, LogLevel, LogOutput, Rotation};
@@ -259,6 +259,12 @@ impl Settings {
     /// Whether `--join` is given.
     pub(crate) fn has_join(&self) -> bool {
         !self.autopilot.addresses.is_empty()
+    }
+
+    /// The addresses by which a backup tells this cluster from its copies.
+    pub(crate) fn addresses(&self) -> Addresses {
+        let own = self.advertise_peer.iter().map(ToString::to_string).collect();
+        Addresses { own, join: self.autopilot.addresses.clone() }
     }
 
     /// The largest gRPC message that a client may send, in bytes.

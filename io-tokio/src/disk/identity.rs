@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::error::StorageFault;
 use quorate_core::life::Identity;
+use tracing::warn;
 
 use super::{remove_if_present, replace_file, wal};
 
@@ -22,7 +23,17 @@ impl IdentityFile {
     /// member without data from voting.
     pub(crate) fn read(&self) -> Result<Option<Identity>, StorageFault> {
         match std::fs::read(&self.0) {
-            Ok(text) => Ok(Identity::parse(&text)),
+            Ok(text) => {
+                let identity = Identity::parse(&text);
+                if identity.is_none() {
+                    warn!(
+                        path = %self.0.display(),
+                        "the record of this data directory is damaged, and is replaced; the \
+                         member forgets its peers' directories, and they take its own for a new one"
+                    );
+                }
+                Ok(identity)
+            }
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(wal::read_fault(&self.0, &error)),
         }

@@ -10,7 +10,10 @@ use quorate_core::error::StorageFault;
 
 use super::{fault, sync_folder};
 
+const WITHOUT_ADVICE: &str = "this member has another history than its cluster; its log says more";
+
 /// Where the file is, or may be.
+#[derive(Clone)]
 pub(crate) struct OtherHistory(PathBuf);
 
 impl OtherHistory {
@@ -20,20 +23,19 @@ impl OtherHistory {
 
     /// Creates the file durably.
     pub(crate) fn create(&self, advice: &str) -> Result<(), StorageFault> {
-        let write = |mut file: File| writeln!(file, "{advice}").and_then(|()| file.sync_all());
-        File::create(&self.0).and_then(write).map_err(|e| fault("cannot create", &self.0, &e))?;
+        let mut file = File::create(&self.0).map_err(|e| fault("cannot create", &self.0, &e))?;
+        // The name alone prevents a start, and a full disk mostly has room for that.
+        writeln!(file, "{advice}").and_then(|()| file.sync_all()).ok();
         sync_folder(self.0.parent().unwrap_or(&self.0))
     }
 
-    /// Refuses the start if the file exists.
-    pub(crate) fn check(&self) -> Result<(), StorageFault> {
+    /// The advice in the file, if that exists. A full disk may have left it empty.
+    pub(crate) fn read(&self) -> Result<Option<String>, StorageFault> {
         match fs::read_to_string(&self.0) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(fault("cannot read", &self.0, &error)),
-            Ok(advice) => {
-                let advice = self.with_way_back(advice.trim_end());
-                Err(StorageFault::new(format!("an earlier run has found this: {advice}")))
-            }
+            Ok(advice) if advice.trim().is_empty() => Ok(Some(WITHOUT_ADVICE.to_owned())),
+            Ok(advice) => Ok(Some(advice.trim_end().to_owned())),
         }
     }
 

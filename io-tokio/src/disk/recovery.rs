@@ -68,17 +68,24 @@ pub(crate) fn create_with(
     wal::create(dir.wal(), identity, settings)
 }
 
-/// Refuses the store of a member whose log is lost.
-pub(crate) fn check_store_is_empty(dir: &DataDir) -> Result<(), StorageFault> {
-    if !Store::open(&dir.store())?.is_empty()? {
-        return Err(StorageFault::new(format!(
-            "{} holds a store, but there is no log in {}: put the log back, or move the data \
-             directory away and add the member anew",
-            dir.member().display(),
-            dir.wal().display()
-        )));
-    }
-    Ok(())
+/// A new log must never stand beside an old store.
+pub(super) fn check_store_is_empty(dir: &DataDir) -> Result<(), StorageFault> {
+    if has_rows(dir)? { Err(store_without_log(dir)) } else { Ok(()) }
+}
+
+/// Whether the store has any content.
+pub(crate) fn has_rows(dir: &DataDir) -> Result<bool, StorageFault> {
+    Ok(!Store::open(&dir.store())?.is_empty()?)
+}
+
+/// The refusal of a member whose log is lost.
+pub(crate) fn store_without_log(dir: &DataDir) -> StorageFault {
+    StorageFault::new(format!(
+        "{} holds a store, but there is no log in {}: put the log back, or move the data \
+         directory away and add the member anew",
+        dir.member().display(),
+        dir.wal().display()
+    ))
 }
 
 /// Removes a log that has no entries, so that the directory can get another owner.

@@ -74,7 +74,11 @@ impl Launch {
             let must_recover = run.opening.progress.recovery.accepted.initialized();
             run = match end {
                 Ok(Stopped::Removed) if self.settings.has_join() => self.next_run(false),
-                Ok(Stopped::Requested) if must_recover && !is_stopped() => self.next_run(true),
+                Ok(Stopped::Requested) if must_recover && !is_stopped() => {
+                    let mut recovered = self.next_run(true);
+                    recovered.opening.is_recovered_by_call = true;
+                    recovered
+                }
                 Ok(stopped) if stopped.is_readable_again() => self.next_run(false),
                 end => return end,
             };
@@ -183,6 +187,7 @@ impl Launch {
             name: self.settings.name.clone(),
             is_recovered: self.settings.is_forced_alone,
             backup: self.settings.backup.clone(),
+            addresses: self.settings.addresses(),
             metrics: Arc::clone(metrics),
             dialer: dialer.clone(),
             progress: Arc::clone(&self.opening.progress),

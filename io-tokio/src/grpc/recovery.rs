@@ -1,20 +1,14 @@
-//! The calls that a member answers without a leader: its status, and its recovery.
-//!
-//! ```text
-//! root? -> the core agrees? -> each member that answers promises -> stop, recover, start
-//! ```
-//!
-//! A member promises one recovery at a time, and all ask in the order of the IDs. So of two members
-//! that reach each other, only one is recovered.
+//! The calls that a member answers without a leader: its status, and its recovery. The core
+//! [decides](quorate_core::life::recovery) each step of that.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use http::StatusCode;
 use quorate_core::auth::AuthStore;
-use quorate_core::backup::unattended::{self, Obstacle, end_beyond};
-use quorate_core::backup::{Inventory, Wanted};
+use quorate_core::backup::Inventory;
 use quorate_core::error::Refusal;
 use quorate_core::ids::MemberId;
+use quorate_core::life::recovery::{self, Attempt, Force, Step};
 use quorate_proto::etcdserverpb::QuorateClusterStatus;
 use tokio::sync::SetOnce;
 use tonic::{Request, Response, Status};
@@ -23,67 +17,38 @@ use super::audit::record;
 use super::{Answer, ServiceContext};
 use crate::address::Url;
 use crate::background;
-use crate::backup::BackupSettings;
+use crate::backup::{Addresses, BackupSettings};
 use crate::client::cluster_page;
-use crate::mutex::Mutex;
 use crate::status::status;
 use crate::transport::Dialer;
 use crate::transport::peers::SharedLife;
 
-/// Time for which a promise holds. The recovered member has started again by then.
-const PROMISE_TIME: Duration = Duration::from_secs(120);
 /// A member that takes longer to promise counts as lost.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Time limit of listing the backup.
 const LIST_MAX: Duration = Duration::from_secs(20);
-const KEEP_OR_GIVE_UP: &str = "To keep those writes, move this member's data away, and start all \
-    machines with --restore-from. To give them up, add --force";
 
-/// The promise that one run of a member has given, and its own recovery.
+/// The recovery of one run of a member.
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
-    /// The only member that may be recovered, and since when.
-    promised: Mutex<Option<(MemberId, Instant)>>,
-    /// Set when this member must stop for its recovery.
+    /// Set when this member must stop for it.
     pub(crate) accepted: SetOnce<()>,
 }
 
-impl Recovery {
-    fn promise(&self, member: MemberId) -> Result<(), Status> {
-        let mut promised = self.promised.lock();
-        if let Some((other, since)) = *promised
-            && other != member
-            && since.elapsed() < PROMISE_TIME
-        {
-            return Err(Status::aborted(format!(
-                "another command recovers member {other}; see `cluster status`. If that recovery \
-                 has failed, try again in {PROMISE_TIME:?}"
-            )));
+fn refuse(refusal: recovery::Refusal) -> Status {
+    match refusal {
+        recovery::Refusal::ForNow(why) => Status::failed_precondition(why),
+        recovery::Refusal::Final(why) | recovery::Refusal::BackupIsNewer(why) => {
+            Status::aborted(why)
         }
-        *promised = Some((member, Instant::now()));
-        Ok(())
     }
 }
 
-/// Refuses unless a restore, too, would go on from the timeline with this ID.
-fn check_newest_timeline(backup: &Inventory, id: u64) -> Result<(), String> {
-    let Some(own) = backup.in_order().into_iter().rfind(|timeline| timeline.id == id) else {
-        return Err(format!(
-            "--backup-url lacks this member's timeline {id:016x}, so its backup may be elsewhere, \
-             and newer. Check that location. To go on, add --force"
-        ));
-    };
-    let request =
-        unattended::Request { wanted: Wanted::Newest, timeline: Some(own), given_up: None };
-    let Err(Obstacle::Superseded { later, last, .. }) = unattended::choose(request, backup, backup)
-    else {
-        return Ok(());
-    };
-    Err(format!(
-        "a cluster has gone on without this member in timeline {later}, up to revision {}. \
-         {KEEP_OR_GIVE_UP}",
-        last.revision
-    ))
+async fn list(backup: BackupSettings) -> Result<Inventory, String> {
+    match tokio::time::timeout(LIST_MAX, background::run(move || backup.list())).await {
+        Ok(Ok(listed)) => listed.map_err(|failure| failure.text),
+        _ => Err("it does not answer".to_owned()),
+    }
 }
 
 impl ServiceContext {
@@ -101,23 +66,26 @@ impl ServiceContext {
     pub(crate) async fn recover(
         &self,
         request: Request<()>,
-        is_forced: bool,
+        force: Force,
         recovery: &Recovery,
-        backup: Option<&BackupSettings>,
+        backup: Option<(&BackupSettings, &Addresses)>,
     ) -> Answer<QuorateClusterStatus> {
-        let detail = if is_forced { "forced" } else { "the majority is lost" };
+        let detail = if force == Force::No { "the majority is lost" } else { "forced" };
         let audited = self.audit_request("Recover", &request, |()| detail.to_owned()).await;
         let recovering = async {
             self.check_call(&request, AuthStore::check_root).await?;
             let (life, dialer) = self.life_and_dialer()?;
-            let check = || life.with(|life, now| life.check_recovery(now, is_forced));
-            check().map_err(Status::failed_precondition)?;
-            if let Some(backup) = backup.filter(|_| !is_forced) {
-                self.compare_with(backup.clone()).await.map_err(Status::aborted)?;
+            let mut attempt = Attempt::new(force, backup.is_some());
+            loop {
+                match life.with(|life, now| attempt.advance(life, now)).map_err(refuse)? {
+                    Step::ListBackup => {
+                        let backup = backup.expect("only a member with a backup lists it");
+                        self.compare_with(&mut attempt, backup, dialer).await?;
+                    }
+                    Step::AskPromise(url) => self.ask_promise(&url, dialer).await?,
+                    Step::Accept => break,
+                }
             }
-            self.collect_promises(recovery, dialer).await?;
-            // A leader may have been elected meanwhile.
-            check().map_err(Status::failed_precondition)?;
             // An error means that another command has asked for the same.
             let _ = recovery.accepted.set(());
             self.cluster_status().map(Response::new)
@@ -125,55 +93,40 @@ impl ServiceContext {
         record(audited, recovering).await
     }
 
-    /// Refuses if a restore would keep more writes than the recovery of this member.
-    async fn compare_with(&self, backup: BackupSettings) -> Result<(), String> {
-        let listing = tokio::time::timeout(LIST_MAX, background::run(move || backup.list()));
-        let listed = match listing.await {
-            Ok(Ok(listed)) => listed.map_err(|failure| failure.text),
-            _ => Err("it does not answer".to_owned()),
-        };
-        let listed = listed.map_err(|why| {
-            format!("the backup may be newer, and cannot be read: {why}. To go on, add --force")
-        })?;
-        let view = self.core.view().await.map_err(|_| "this member has stopped")?;
-        check_newest_timeline(&listed, view.facts().timeline)?;
-        let revision = view.kv().revision().get();
-        let Some(end) = end_beyond(&listed, view.facts().timeline, revision) else { return Ok(()) };
-        Err(format!(
-            "this member has revision {revision}, but the backup has {}. {KEEP_OR_GIVE_UP}",
-            end.revision
-        ))
+    async fn compare_with(
+        &self,
+        attempt: &mut Attempt,
+        (backup, addresses): (&BackupSettings, &Addresses),
+        dialer: &Dialer,
+    ) -> Result<(), Status> {
+        let listed = list(backup.clone()).await;
+        let view =
+            self.core.view().await.map_err(|_| Status::aborted("this member has stopped"))?;
+        let own = (view.facts().timeline, view.kv().revision().get());
+        let owner = addresses.owner(dialer, Some(view.facts()));
+        attempt.check_backup(listed.as_ref().map_err(String::as_str), own, &owner).map_err(refuse)
     }
 
-    async fn collect_promises(&self, recovery: &Recovery, dialer: &Dialer) -> Result<(), Status> {
+    async fn ask_promise(&self, url: &str, dialer: &Dialer) -> Result<(), Status> {
+        let Ok(url) = Url::parse(url) else { return Ok(()) };
         let facts = self.core.newest_facts();
         let command = format!("promise {} {}", facts.cluster, facts.member.get());
-        let mut members = facts.members.to_vec();
-        members.sort_by_key(|member| member.id);
-        for member in members {
-            if member.id == facts.member.get() {
-                recovery.promise(facts.member)?;
-                continue;
+        let asking = cluster_page::send(dialer, &url, &command, None);
+        match tokio::time::timeout(ANSWER_MAX, asking).await {
+            Ok(Ok(answer)) if answer.status() == StatusCode::CONFLICT => {
+                Err(Status::aborted(String::from_utf8_lossy(answer.body()).trim()))
             }
-            for url in &member.peer_ur_ls {
-                let Ok(url) = Url::parse(url) else { continue };
-                let asking = cluster_page::send(dialer, &url, &command, None);
-                if let Ok(Ok(answer)) = tokio::time::timeout(ANSWER_MAX, asking).await
-                    && answer.status() == StatusCode::CONFLICT
-                {
-                    return Err(Status::aborted(String::from_utf8_lossy(answer.body()).trim()));
-                }
-            }
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     /// Answers a peer that is about to be recovered.
-    pub(crate) fn handle_promise(&self, command: &str, recovery: &Recovery) -> Result<(), Status> {
+    pub(crate) fn handle_promise(&self, command: &str) -> Result<(), Status> {
         let start = self.core.with_facts(|facts| format!("promise {} ", facts.cluster));
-        match command.strip_prefix(&start).and_then(|member| member.parse().ok()) {
-            Some(member) => recovery.promise(MemberId(member)),
-            None => Err(Status::invalid_argument("this is a peer port; name a client port")),
-        }
+        let Some(member) = command.strip_prefix(&start).and_then(|id| id.parse().ok()) else {
+            return Err(Status::invalid_argument("this is a peer port; name a client port"));
+        };
+        let (life, _) = self.life_and_dialer()?;
+        life.with(|life, now| life.promise_recovery(now, MemberId(member))).map_err(Status::aborted)
     }
 }

@@ -100,7 +100,7 @@ fn make(
     snapshot: &Arc<dyn StateRead>,
     messages: &mpsc::Sender<Result<SnapshotPart, Status>>,
 ) -> Result<(), StorageFault> {
-    let database = BoltSnapshot::measure(snapshot)?;
+    let database = BoltSnapshot::measure_saved(snapshot)?;
     let (version, bytes) = (database.version()?, database.bytes());
     info!("total-bytes" = bytes, "sending database snapshot to client");
     let mut bytes_left = bytes;

@@ -11,6 +11,7 @@ use http::header::{CONTENT_TYPE, HeaderValue, ORIGIN};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use prost::Message as _;
+use quorate_core::life::recovery::Force;
 use quorate_proto::etcdserverpb::quorate_cluster_server::QuorateCluster;
 use quorate_proto::etcdserverpb::{QuorateClusterRequest, QuorateClusterStatus};
 use serde_json::Value;
@@ -18,7 +19,7 @@ use tonic::{Code, Status};
 
 use super::checks::Check;
 use super::pages::{Page, PageKind, Surface, TEXT, error_page, find, page};
-use crate::backup::BackupSettings;
+use crate::backup::{Addresses, BackupSettings};
 use crate::client::cluster_page::{COMMAND, PROTOBUF};
 use crate::grpc::{Recovery, ServiceContext};
 use crate::metrics::{self, Metrics};
@@ -48,6 +49,7 @@ pub(crate) struct MachinePages {
     /// Whether this run begins with a recovery.
     pub(crate) is_recovered: bool,
     pub(crate) backup: Option<BackupSettings>,
+    pub(crate) addresses: Addresses,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) dialer: Dialer,
     pub(crate) progress: Arc<Progress>,
@@ -139,7 +141,7 @@ impl MachinePages {
             (_, "status", None) => return Ok(self.status()),
             (_, _, None) => Err(Status::unavailable("this machine has not opened any data")),
             (Surface::Peer, _, Some(context)) => {
-                context.handle_promise(&command, recovery)?;
+                context.handle_promise(&command)?;
                 return Ok(QuorateClusterStatus::default());
             }
             (_, "status", Some(context)) => {
@@ -149,12 +151,21 @@ impl MachinePages {
             _ if self.is_recovered && !self.is_serving() => {
                 Err(Status::unavailable("this member is recovered already, and about to lead"))
             }
-            (_, "recover" | "recover-by-force", Some(context)) => {
-                let is_forced = command != "recover";
-                context.recover(call, is_forced, recovery, self.backup.as_ref()).await
+            (_, command, Some(context)) => {
+                let backup = self.backup.as_ref().map(|backup| (backup, &self.addresses));
+                context.recover(call, force_of(command)?, recovery, backup).await
             }
-            _ => Err(Status::invalid_argument("unknown command; use `quorate ctl cluster`")),
         };
         answer.map(tonic::Response::into_inner)
+    }
+}
+
+/// Reads a command for a recovery.
+fn force_of(command: &str) -> Result<Force, Status> {
+    match command {
+        "recover" => Ok(Force::No),
+        "recover-newest-by-force" => Ok(Force::OverSilence),
+        "recover-by-force" => Ok(Force::OverNewerData),
+        _ => Err(Status::invalid_argument("unknown command; use `quorate ctl cluster`")),
     }
 }

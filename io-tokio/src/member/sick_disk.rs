@@ -14,6 +14,7 @@ use super::{Opening, Stopped};
 use crate::background;
 use crate::cli::settings::Settings;
 use crate::disk::budget::{self, Claim};
+use crate::disk::other_history::OtherHistory;
 use crate::disk::store::Store;
 use crate::disk::{DataDir, set_aside, unreadable};
 use crate::driver::CoreHandle;
@@ -62,15 +63,29 @@ fn check_space(settings: &Settings, opening: &Opening) -> Result<(), NoSpace> {
 /// Notes the removal in the folder `member`, however many attempts that takes. Until then, the
 /// member's data keeps the machine from founding a cluster.
 pub(super) async fn note_removal(member: &Path, former: &FormerCluster) -> Stopped {
+    let (member, former) = (member.to_owned(), former.clone());
+    let why = "this member was removed; the machine joins again once its disk takes writes";
+    write_until_done(why, move || set_aside::note_removal(&member, &former)).await;
+    Stopped::Removed
+}
+
+/// Notes that the member must not start again, however many attempts that takes. A supervisor would
+/// restart a process that ends without the note, and that would serve until a peer connects.
+pub(super) async fn note_other_history(file: &OtherHistory, advice: &str) {
+    let why = format!("{advice}. The process ends once its disk has taken a note of that");
+    let (file, advice) = (file.clone(), advice.to_owned());
+    write_until_done(&why, move || file.create(&advice)).await;
+}
+
+async fn write_until_done(
+    why: &str,
+    write: impl FnOnce() -> Result<(), StorageFault> + Clone + Send + 'static,
+) {
     let mut logged = LastLogged::default();
     loop {
-        let (member, former) = (member.to_owned(), former.clone());
-        match background::run(move || set_aside::note_removal(&member, &former)).await {
-            Ok(Ok(())) => return Stopped::Removed,
-            Ok(Err(fault)) if logged.is_due(()) => warn!(
-                error = fault.what,
-                "this member was removed; the machine joins again once its disk takes writes"
-            ),
+        match background::run(write.clone()).await {
+            Ok(Ok(())) => return,
+            Ok(Err(fault)) if logged.is_due(()) => warn!(error = fault.what, "{why}"),
             _ => {}
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

@@ -5,18 +5,20 @@ use std::sync::Arc;
 use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
 use quorate_core::member::{Config, State};
+use quorate_core::recovery::Revisions;
 use quorate_core::schema::is_adopted;
-use quorate_core::start::BlankLog;
+use quorate_core::start::directory::{self, Contents, Refusal, Step};
+use quorate_core::start::{BlankLog, Decision};
 use quorate_core::storage::LogContents;
 use tracing::info;
 
 use super::{Opening, configure, force_alone, is_blank, load_log, open_disk};
+use crate::backup::restore::RestoreSettings;
 use crate::bootstrap::{self, Bootstrap, Network, Restorer};
 use crate::cli::settings::Settings;
 use crate::clock::Clock;
 use crate::disk::other_history::OtherHistory;
 use crate::disk::recovery::Recovered;
-use crate::disk::staged::Staged;
 use crate::disk::{DataDir, MemberIdentity, faults, recovery, wal};
 use crate::recording::Recorder;
 use crate::transport::peers::SharedLife;
@@ -42,103 +44,84 @@ pub(super) struct Loaded {
     pub(super) log: LogContents,
 }
 
-/// The outcome of the start of a machine without entries.
-enum Beginning {
-    /// A member that founds or joins a cluster with an empty log.
-    Empty(Bootstrap),
-    /// The only member of a cluster with this data.
-    Restored(Staged),
-}
-
 impl Starting<'_> {
     pub(super) fn load(&self) -> Result<Loaded, String> {
+        let fault = |fault: StorageFault| fault.what;
+        self.check_directory().map_err(fault)?;
+        if !self.dir.is_initialised() {
+            return self.open(self.begin(None)?);
+        }
+        let loaded = self.open(self.stored_member().map_err(fault)?)?;
+        // The flags of a member that joins need not be complete any more: it waits to be spoken to.
+        let may_begin_again = self.settings.is_new_cluster || self.settings.has_join();
+        if !is_blank(&loaded.log) || !may_begin_again {
+            return Ok(loaded);
+        }
+        // The first start has ended before its first entry.
+        let Config { cluster, member, has_served, .. } = loaded.config;
+        drop(loaded);
+        self.open(self.begin(Some(BlankLog { cluster, member, is_first: !has_served }))?)
+    }
+
+    fn check_directory(&self) -> Result<(), StorageFault> {
+        let (dir, marker) = (self.dir, OtherHistory::within(self.dir.member()));
+        let has_log = dir.is_initialised();
+        let has_rows = !has_log && dir.store().exists() && recovery::has_rows(dir)?;
+        let contents = Contents { has_log, has_rows, marker: marker.read()? };
+        contents.check().map_err(|refusal| match refusal {
+            Refusal::StoreWithoutLog => recovery::store_without_log(dir),
+            Refusal::OtherHistory(advice) => {
+                let advice = marker.with_way_back(&advice);
+                StorageFault::new(format!("an earlier run has found this: {advice}"))
+            }
+        })
+    }
+
+    /// The member that the log belongs to.
+    fn stored_member(&self) -> Result<Bootstrap, StorageFault> {
+        let MemberIdentity { member, cluster } = recovery::read_identity(self.dir)?;
+        let has_served = !self.dir.first_log().exists();
+        let etcd_members = self.dir.etcd_members().read()?;
+        Ok(Bootstrap {
+            member,
+            cluster,
+            peers: Vec::new(),
+            is_new: false,
+            has_served,
+            etcd_members,
+        })
+    }
+
+    fn open(&self, bootstrap: Bootstrap) -> Result<Loaded, String> {
         let Self { settings, dir, opening, .. } = *self;
         let fault = |fault: StorageFault| fault.what;
         let faults = faults::parse(std::env::var(faults::FAULT_LOG_ENV).ok().as_deref())?;
         let log_settings = wal::Settings { faults, ..opening.log_settings() };
-        let is_restart = dir.is_initialised();
-        let bootstrap = self.identify()?;
         let clock = Clock::start();
-        let mut known = bootstrap.peers.clone();
+        let known = bootstrap.peers.clone();
         let mut config = configure(settings, opening, dir, bootstrap);
-        let open = |config: &Config| open_disk(settings, dir, &log_settings, config, clock.now());
-        let (mut found, mut state, mut recorder) = open(&config).map_err(fault)?;
+        let opened = open_disk(settings, dir, &log_settings, &config, clock.now());
+        let (mut found, state, recorder) = opened.map_err(fault)?;
         config.newcomers_need_snapshot = is_adopted(found.snapshot.as_ref()).map_err(fault)?;
         let mut log = load_log(&config, &found).map_err(fault)?;
-        if is_blank(&log)
-            && is_restart
-            && let Some(again) = self.begin_again(&mut config)?
-        {
-            let again = match again {
-                Beginning::Empty(again) => again,
-                Beginning::Restored(staged) => {
-                    drop((found, state, recorder));
-                    recovery::remove_blank_log(dir).map_err(fault)?;
-                    self.install(staged).map_err(fault)?;
-                    return self.load();
-                }
-            };
-            known.clone_from(&again.peers);
-            if (again.cluster, again.member) != (config.cluster, config.member) {
-                drop((found, state, recorder));
-                self.replace_blank_log(&again).map_err(fault)?;
-                config = configure(settings, opening, dir, again);
-                (found, state, recorder) = open(&config).map_err(fault)?;
-            }
-        }
         if settings.is_forced_alone && !is_blank(&log) {
-            force_alone(&config, &mut found, &mut log)?;
+            let revisions = match opening.is_recovered_by_call {
+                true => Revisions::Raised,
+                false => Revisions::RaisedUnlessAlone,
+            };
+            force_alone(&config, &mut found, &mut log, revisions)?;
         }
         Ok(Loaded { config, known, clock, found, state, recorder, log })
     }
 
-    /// Identifies this member: by its log if it has one, otherwise by the settings.
-    fn identify(&self) -> Result<Bootstrap, String> {
-        let (dir, fault) = (self.dir, |fault: StorageFault| fault.what);
-        OtherHistory::within(dir.member()).check().map_err(fault)?;
-        if dir.is_initialised() {
-            let MemberIdentity { member, cluster } = recovery::read_identity(dir).map_err(fault)?;
-            let (peers, is_new, has_served) = (Vec::new(), false, !dir.first_log().exists());
-            let etcd_members = dir.etcd_members().read().map_err(fault)?;
-            return Ok(Bootstrap { member, cluster, peers, is_new, has_served, etcd_members });
-        }
-        // A machine that has lost only its log must not tell the others that it has no data.
-        if self.settings.restore.is_some() && dir.store().exists() {
-            recovery::check_store_is_empty(dir).map_err(fault)?;
-        }
-        match self.decide(None)? {
-            Beginning::Empty(bootstrap) => {
-                self.create_log(&bootstrap).map_err(fault)?;
-                Ok(bootstrap)
-            }
-            Beginning::Restored(staged) => {
-                self.install(staged).map_err(fault)?;
-                self.identify()
-            }
-        }
-    }
-
-    /// Continues a first start that ended before its first entry.
-    fn begin_again(&self, config: &mut Config) -> Result<Option<Beginning>, String> {
-        // The flags of a member that joins need not be complete any more: it waits to be spoken to.
-        if !self.settings.is_new_cluster && !self.settings.has_join() {
-            return Ok(None);
-        }
-        let Config { cluster, member, has_served, .. } = *config;
-        let again = self.decide(Some(BlankLog { cluster, member, is_first: !has_served }))?;
-        if let Beginning::Empty(again) = &again {
-            config.has_served = again.has_served;
-            if again.is_new {
-                config.bootstrap.clone_from(&again.peers);
-            }
-        }
-        Ok(Some(again))
-    }
-
-    /// Lets the core decide what a member without entries becomes.
-    fn decide(&self, log: Option<BlankLog>) -> Result<Beginning, String> {
+    /// Lets the core decide what a member without entries becomes, and prepares the disk for that.
+    fn begin(&self, log: Option<BlankLog>) -> Result<Bootstrap, String> {
         let Self { settings, life, network, opening, .. } = *self;
-        let restorer = settings.restore.clone().map(|from| Restorer::new(from, self.dir.member()));
+        let fault = |fault: StorageFault| fault.what;
+        let restorer = settings.restore.clone().map(|from| {
+            let owner = settings.addresses().owner(network.dialer, None);
+            Restorer::new(RestoreSettings { owner, ..from }, self.dir.member())
+        });
         let deciding = bootstrap::first_start(settings, life, log, network, restorer.as_ref());
         let decided = network.threads.next().block_on(async {
             tokio::select! {
@@ -147,32 +130,47 @@ impl Starting<'_> {
                 outcome = deciding => outcome,
             }
         })?;
-        let Some(restorer) = restorer.filter(|_| decided.is_new) else {
-            return Ok(Beginning::Empty(decided));
-        };
-        let identity = MemberIdentity { member: decided.member, cluster: decided.cluster };
-        match restorer.take_staged() {
-            Some(staged) if staged.identity == identity => Ok(Beginning::Restored(staged)),
-            _ => Err("the founders changed during the restore; start this machine again".into()),
+        let Bootstrap { cluster, member, is_new: is_founder, has_served, .. } = decided;
+        let decision = Decision { cluster, member, peers: Vec::new(), is_founder, has_served };
+        let steps = directory::steps(&decision, log, restorer.is_some());
+        for step in &steps {
+            self.take_step(*step, &decided, restorer.as_ref()).map_err(fault)?;
         }
+        let stored = self.stored_member().map_err(fault)?;
+        if steps.contains(&Step::InstallRestore) {
+            return Ok(stored);
+        }
+        Ok(Bootstrap { etcd_members: stored.etcd_members, ..decided })
     }
 
-    fn install(&self, staged: Staged) -> Result<(), StorageFault> {
-        self.dir.etcd_members().begin(&[])?;
-        staged.install(self.dir, &self.opening.log_settings())?;
-        info!("this machine has restored {}", self.settings.autopilot.restore);
-        Ok(())
-    }
-
-    fn create_log(&self, bootstrap: &Bootstrap) -> Result<(), StorageFault> {
-        let identity = MemberIdentity { member: bootstrap.member, cluster: bootstrap.cluster };
-        self.dir.etcd_members().begin(&bootstrap.etcd_members)?;
-        recovery::create_with(self.dir, identity, &self.opening.log_settings())?;
-        if bootstrap.has_served { Ok(()) } else { self.dir.first_log().create() }
-    }
-
-    fn replace_blank_log(&self, bootstrap: &Bootstrap) -> Result<(), StorageFault> {
-        recovery::remove_blank_log(self.dir)?;
-        self.create_log(bootstrap)
+    fn take_step(
+        &self,
+        step: Step,
+        decided: &Bootstrap,
+        restorer: Option<&Restorer>,
+    ) -> Result<(), StorageFault> {
+        let (dir, log_settings) = (self.dir, self.opening.log_settings());
+        let identity = MemberIdentity { member: decided.member, cluster: decided.cluster };
+        match step {
+            Step::RemoveBlankLog => recovery::remove_blank_log(dir),
+            Step::CreateLog => {
+                dir.etcd_members().begin(&decided.etcd_members)?;
+                recovery::create_with(dir, identity, &log_settings)
+            }
+            Step::NoteFirstLog => dir.first_log().create(),
+            Step::InstallRestore => {
+                let staged = restorer.and_then(Restorer::take_staged);
+                let staged =
+                    staged.filter(|staged| staged.identity == identity).ok_or_else(|| {
+                        StorageFault::new(
+                            "the founders changed during the restore; start this machine again",
+                        )
+                    })?;
+                dir.etcd_members().begin(&[])?;
+                staged.install(dir, &log_settings)?;
+                info!("this machine has restored {}", self.settings.autopilot.restore);
+                Ok(())
+            }
+        }
     }
 }

@@ -23,6 +23,7 @@ pub(crate) struct Backup {
     base_time: Gauge,
     heartbeat_age: Gauge,
     predecessor_missing: Gauge,
+    other_writer: Gauge,
     pub(crate) failures: Count,
 }
 
@@ -62,6 +63,10 @@ impl Backup {
                 "quorate_backup_predecessor_missing",
                 "1 for an hour after this leader has not found the last leader's objects, else 0",
             ),
+            other_writer: on.gauge(
+                "quorate_backup_other_writer",
+                "1 for an hour after another cluster has written to the bucket, else 0",
+            ),
             failures: on
                 .count("quorate_backup_failures_total", "Times that the backup began to fail"),
         }
@@ -81,6 +86,7 @@ impl Backup {
         self.base_time.set(to_gauge_value(health.base_stored_ms / 1_000));
         self.heartbeat_age.set(to_gauge_value(health.heartbeat_age.as_secs()));
         self.predecessor_missing.set(health.is_predecessor_missing.into());
+        self.other_writer.set(health.has_other_writer.into());
     }
 
     /// Returns lag, span and gaps for the console; `None` without a backup.

@@ -71,6 +71,9 @@ pub(super) struct RunArgs {
     /// File of known failures, which do not fail the run: one a line; `#` begins a comment.
     #[arg(long, value_name = "FILE")]
     known: Option<PathBuf>,
+    /// Fail if the limits of docs/identity.md excuse an objection in more than this share of seeds.
+    #[arg(long, value_name = "PERCENT")]
+    excused_max: Option<u64>,
     /// Write the result as JUnit XML to this file.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
@@ -101,10 +104,18 @@ pub(super) fn parse_shard(text: &str) -> Result<(u64, u64), String> {
     }
 }
 
+/// The words by which a run counts its recoveries and restores.
+const REMEDIES: [&str; 4] =
+    ["recovered", "recovered-by-force", "recovered-stopped", "restored-keys"];
+
 /// Totals over all runs.
 #[derive(Debug, Default)]
 struct Sum {
     seeds: u64,
+    /// The seeds in which a limit has excused an objection.
+    excused: u64,
+    /// The seeds in which the operator has recovered the cluster, or restored its keys.
+    remedied: u64,
     mutations: u64,
     rarities: Rarities,
     simulated_ns: u64,
@@ -118,6 +129,8 @@ struct Sum {
 impl Sum {
     fn add<O>(&mut self, report: &Report<O>, runs: u64) {
         self.seeds += 1;
+        self.excused += u64::from(report.limit().is_some());
+        self.remedied += u64::from(REMEDIES.iter().any(|word| report.fired.contains_key(word)));
         self.simulated_ns += runs * report.ended_at;
         self.answered += runs * report.answered;
         self.events += runs * report.events;
@@ -144,6 +157,8 @@ impl Sum {
         let per_cpu_hour = u128::from(self.simulated_ns) / 1_000 / cpu_us;
         let per_cpu_second = |n: u64| u128::from(n) * 1_000_000 / cpu_us;
         say(&format!("seeds                         {}", self.seeds));
+        say(&format!("  with an excused objection   {}", self.excused));
+        say(&format!("  with a recovery or restore  {}", self.remedied));
         if self.mutations > 0 {
             say(&format!("mutations                     {}", self.mutations));
         }
@@ -244,15 +259,35 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
 fn report<S: Scenario>(args: &RunArgs, sum: &Sum, wall: Duration) -> std::io::Result<Found> {
     let outcome = sum.outcome::<S>(args, wall)?;
     say_failures(args, &outcome);
+    if sum.is_excused_too_often(args) {
+        let Sum { excused, seeds, .. } = sum;
+        say(&format!(
+            "but a limit has excused an objection in {excused} of {seeds} seeds, which is above \
+             --excused-max; the counts limit-* say which one has grown"
+        ));
+    }
     for (path, text) in [(&args.junit, outcome.junit()), (&args.json, outcome.json())] {
         if let Some(path) = path {
             write_file(path, &text)?;
         }
     }
-    Ok(sum.failures.found())
+    Ok(sum.found(args))
 }
 
 impl Sum {
+    /// An excuse hides whatever else goes wrong until the remedy, so too many are a failure.
+    fn is_excused_too_often(&self, args: &RunArgs) -> bool {
+        args.excused_max
+            .is_some_and(|percent| 100 * self.excused > percent.saturating_mul(self.seeds))
+    }
+
+    fn found(&self, args: &RunArgs) -> Found {
+        match self.failures.found() {
+            Found::Nothing if self.is_excused_too_often(args) => Found::Wrong,
+            found => found,
+        }
+    }
+
     /// The result for people and other programs. Runs the first seed of each failure once more to
     /// record what led to it.
     fn outcome<S: Scenario>(&self, args: &RunArgs, wall: Duration) -> std::io::Result<Outcome<'_>> {
@@ -276,10 +311,12 @@ impl Sum {
         });
         Ok(Outcome {
             seeds: self.seeds,
+            excused_seeds: self.excused,
+            remedied_seeds: self.remedied,
             first_seed: args.start,
             wall_seconds: wall.as_secs(),
             simulated_seconds: self.simulated_ns / 1_000_000_000,
-            exit_code: signals::exit_code(self.failures.found()),
+            exit_code: signals::exit_code(self.found(args)),
             signal: signals::received(),
             cases: cases.collect::<std::io::Result<_>>()?,
         })

@@ -20,6 +20,9 @@ pub(super) struct Case<'a> {
 /// The result of a run.
 pub(super) struct Result<'a> {
     pub(super) seeds: u64,
+    /// Those in which a limit has excused an objection, and those with a recovery or a restore.
+    pub(super) excused_seeds: u64,
+    pub(super) remedied_seeds: u64,
     pub(super) first_seed: u64,
     pub(super) wall_seconds: u64,
     pub(super) simulated_seconds: u64,
@@ -79,6 +82,8 @@ impl Result<'_> {
         };
         let result = json!({
             "seeds": self.seeds,
+            "excused_seeds": self.excused_seeds,
+            "remedied_seeds": self.remedied_seeds,
             "first_seed": self.first_seed,
             "wall_seconds": self.wall_seconds,
             "simulated_seconds": self.simulated_seconds,
@@ -124,6 +129,8 @@ mod tests {
         };
         Result {
             seeds: 100,
+            excused_seeds: 7,
+            remedied_seeds: 9,
             first_seed: 0,
             wall_seconds: 9,
             simulated_seconds: 6_000,

@@ -24,6 +24,7 @@ pub(super) const REASONS: &[(&str, &str)] = &[
     ("ConfState.voters_outgoing", JOINT),
     ("DowngradeVersionTestRequest", "etcd has it for its own tests"),
     ("InternalRaftRequest.downgrade_version_test", "etcd has it for its own tests"),
+    ("HoldCampaign", "only the shells of earlier releases send it"),
     ("InternalRaftRequest.ID", "the header has the number"),
     ("Snapshot.data", "the rows follow the message in a stream of their own"),
 ];

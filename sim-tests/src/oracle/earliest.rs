@@ -32,8 +32,13 @@ impl Earliest {
 
     /// Notes a wrong entry, at the time of its commit.
     pub(super) fn note_entry(&mut self, index: u64, oracle: &'static str, what: String) {
+        self.note(self.committed_at(index), oracle, || what);
+    }
+
+    /// The time of an entry's commit; the earliest of all times if that is unknown.
+    pub(super) fn committed_at(&self, index: u64) -> Time {
         let commit = self.commits.binary_search_by_key(&index, |(index, _)| *index);
-        self.note(commit.map_or(Time::ZERO, |place| self.commits[place].1), oracle, || what);
+        commit.map_or(Time::ZERO, |place| self.commits[place].1)
     }
 
     /// Notes a wrong operation, at the time of its response, or of its call if it has none.

@@ -12,7 +12,8 @@
 //! An oracle is an [`Observer`]: it receives every event and returns a [`Violation`] with a
 //! one-sentence description as soon as it finds one. The last event, `Finished`, asks for the final
 //! verdict. No oracle answers "unknown". If a violation ends the run, the history so far is checked
-//! as well, because the violation may only be the effect of an earlier wrong response.
+//! as well, because the violation may only be the effect of an earlier wrong response. After
+//! `HistoryParted`, only `bounds` and the world's own checks go on.
 //!
 //! Invariants:
 //! - an oracle never reads the memory of `core`: it checks only what leaves the members;
@@ -67,6 +68,9 @@ pub mod watch;
 pub mod wgl;
 
 pub(crate) use earliest::Earliest;
+
+/// No event comes later.
+const END: Time = Time(u64::MAX);
 
 /// A violation of correctness.
 pub(crate) fn wrong(oracle: &'static str, what: String) -> Violation {
@@ -161,7 +165,9 @@ pub struct Oracles {
     settings: Settings,
     /// Whether the run came to its end, where the whole history is checked.
     is_finished: bool,
-    /// The first wrong event of the whole history.
+    /// Whether the history has ended: with the run, by a violation, or because it has parted.
+    is_reviewed: bool,
+    /// Its first wrong event.
     first_wrong: Option<(Time, Violation)>,
 }
 
@@ -204,8 +210,16 @@ impl Oracles {
         Self { list, settings, ..Self::default() }
     }
 
-    /// Takes the history, and finds its first wrong event.
-    fn review_history(&mut self) -> Option<(Time, Violation)> {
+    /// Takes the history, and finds its first wrong event before that time. Later calls find the
+    /// same one.
+    fn review_history(&mut self, until: Time) -> Result<(), Violation> {
+        if !std::mem::replace(&mut self.is_reviewed, true) {
+            self.first_wrong = self.find_first_wrong().filter(|(at, _)| *at < until);
+        }
+        self.first_wrong.clone().map_or(Ok(()), |(_, violation)| Err(violation))
+    }
+
+    fn find_first_wrong(&mut self) -> Option<(Time, Violation)> {
         let mut earliest = Earliest::new(self.recorder.commits().to_vec());
         let mut history = std::mem::take(&mut self.recorder).into_history();
         if !self.is_finished {
@@ -220,18 +234,28 @@ impl Oracles {
 
 impl Observer for Oracles {
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
-        self.recorder.observe(at, seen)?;
         check_crash(seen)?;
+        if self.is_reviewed {
+            return self.list.bounds.observe(at, seen);
+        }
+        self.recorder.observe(at, seen)?;
         self.list.observe(at, seen)?;
         if matches!(seen, Observation::Finished { .. }) {
             self.is_finished = true;
-            self.first_wrong = self.review_history();
-            return self.first_wrong.clone().map_or(Ok(()), |(_, violation)| Err(violation));
+            return self.review_history(END);
         }
         Ok(())
     }
 
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
+        if let ShellObservation::HistoryParted { since, .. } = seen {
+            // The review at the end of the run may be what a limit has excused.
+            self.first_wrong.take_if(|(at, _)| *at >= *since);
+            return self.review_history(*since);
+        }
+        if self.is_reviewed {
+            return self.list.bounds.observe_shell(at, seen);
+        }
         if let ShellObservation::Configured(config) = seen {
             self.settings.txn_ops_max = config.txn_ops_max;
             self.list.limits = limits::Limits::new(config);
@@ -247,12 +271,15 @@ impl Observer for Oracles {
     }
 
     fn observe_bucket(&mut self, at: Time, seen: &BucketObservation) -> Result<(), Violation> {
+        if self.is_reviewed {
+            return Ok(());
+        }
         self.list.backup.check(at, seen, &self.recorder, self.settings)?;
         self.list.observe_bucket(at, seen)
     }
 
     fn review(&mut self) -> Option<(Time, Violation)> {
-        if self.is_finished { self.first_wrong.take() } else { self.review_history() }
+        self.review_history(END).err().and(self.first_wrong.clone())
     }
 }
 

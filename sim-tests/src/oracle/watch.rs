@@ -15,7 +15,8 @@
 //!
 //! Not included: whether responses arrive in time. The simulator checks that at the end of a run.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeBounds;
 
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::Violation;
@@ -36,12 +37,12 @@ pub fn check(history: &History) -> Result<(), Violation> {
 
 /// Notes the first wrong response on any stream of a history that begins in this state.
 pub(super) fn review(history: &History, start: Model, earliest: &mut Earliest) {
-    let (truth, compactions) = truth(history, start);
-    let truth = Truths { model: &truth, compactions: &compactions };
+    let (model, compactions) = truth(history, start, earliest);
     let mut streams: BTreeMap<u64, Stream> = BTreeMap::new();
     for watched in &history.watched {
         let stream = streams.entry(watched.stream).or_default();
         let mut arrival = watched.at;
+        let truth = Truths { model: &model, compactions: &compactions, now: Time(watched.at) };
         let checked = match &watched.what {
             Traffic::Request(request) => {
                 stream.request(request);
@@ -62,19 +63,30 @@ pub(super) fn review(history: &History, start: Model, earliest: &mut Earliest) {
 struct Truths<'a> {
     /// The model after all changes.
     model: &'a Model,
-    /// Revisions that were compacted, or may have been.
-    compactions: &'a BTreeSet<i64>,
+    compactions: &'a Compactions,
+    /// The arrival of the frame that is checked. A later compaction explains nothing in it.
+    now: Time,
 }
 
-/// The model after all changes, and the revisions that may have been compacted.
-fn truth(history: &History, mut model: Model) -> (Model, BTreeSet<i64>) {
-    let mut compactions = BTreeSet::from([model.compacted()]);
+/// Revisions that were compacted, or may have been, each with the earliest time of that.
+type Compactions = BTreeMap<i64, Time>;
+
+impl Truths<'_> {
+    /// Whether a compaction to one of these revisions may have happened by now.
+    fn is_compacted(&self, revisions: impl RangeBounds<i64>) -> bool {
+        self.compactions.range(revisions).any(|(_, at)| *at <= self.now)
+    }
+}
+
+/// The model after all changes, and the compactions.
+fn truth(history: &History, mut model: Model, times: &Earliest) -> (Model, Compactions) {
+    let mut compactions = Compactions::from([(model.compacted(), Time::ZERO)]);
     match &history.truth {
         Truth::Log(log) => {
             for entry in log {
                 let verdict = model.evaluate(&entry.call, Compaction::Checked);
                 if let Some(Aside::Compact(revision)) = verdict.effect.aside {
-                    compactions.insert(revision);
+                    compactions.entry(revision).or_insert(times.committed_at(entry.index));
                 }
                 model.commit(verdict.effect);
             }
@@ -84,8 +96,12 @@ fn truth(history: &History, mut model: Model) -> (Model, BTreeSet<i64>) {
                 let events = change.events.clone();
                 model.commit(Effect { events, aside: None });
             }
-            compactions.extend(history.operations.iter().filter_map(compaction));
-            let compacted = compactions.last().copied();
+            for operation in &history.operations {
+                let Some(revision) = compaction(operation) else { continue };
+                let first = compactions.entry(revision).or_insert(Time(operation.called));
+                *first = Time(operation.called).min(*first);
+            }
+            let compacted = compactions.keys().next_back().copied();
             model.commit(Effect { aside: compacted.map(Aside::Compact), ..Effect::default() });
         }
     }
@@ -292,7 +308,7 @@ impl Watch {
             let next = self.next;
             return Err(format!("cancelled for compaction {compacted}, but it was at {next}"));
         }
-        if compacted != 0 && !truths.compactions.contains(&compacted) {
+        if compacted != 0 && !truths.is_compacted(compacted..=compacted) {
             return Err(format!("cancelled for compaction {compacted}, which never happened"));
         }
         self.is_over = true;
@@ -350,35 +366,35 @@ impl Watch {
             |(due, sent): (&Event, &Event)| due.r#type == sent.r#type && due.kv == sent.kv;
         let is_all = |due: &[Event]| due.len() == sent.len() && due.iter().zip(sent).all(is_same);
         // A compaction to this revision keeps only the last change of each key, as in etcd.
-        let may_lack_some = truths.compactions.contains(&at);
+        let may_lack_some = truths.is_compacted(at..=at);
         let is_right = is_all(&due) || may_lack_some && is_all(&last_changes(&due));
         if !is_right {
             return Err(format!("revision {at} came as {sent:?}, should be {due:?}"));
         }
-        sent.iter().try_for_each(|event| self.prev_kv(truth, at, event))?;
+        sent.iter().try_for_each(|event| self.prev_kv(truths, at, event))?;
         self.next = at + 1;
         Ok(())
     }
 
     /// Checks the previous value. It may be missing if the previous revision is compacted.
-    fn prev_kv(&self, truth: &Model, at: i64, event: &Event) -> Result<(), String> {
+    fn prev_kv(&self, truths: Truths, at: i64, event: &Event) -> Result<(), String> {
         let Some(prev) = &event.prev_kv else {
-            return self.missing_prev_kv(truth, at, event);
+            return self.missing_prev_kv(truths, at, event);
         };
         let key = event.kv.as_ref().map_or(&[][..], |kv| &kv.key);
-        let due = truth.kv_at(key, at - 1).filter(|_| self.request.prev_kv);
+        let due = truths.model.kv_at(key, at - 1).filter(|_| self.request.prev_kv);
         if due == Some(prev) {
             return Ok(());
         }
         Err(format!("revision {at} came with a wrong prev_kv: it is {prev:?}, should be {due:?}"))
     }
 
-    fn missing_prev_kv(&self, truth: &Model, at: i64, event: &Event) -> Result<(), String> {
+    fn missing_prev_kv(&self, truths: Truths, at: i64, event: &Event) -> Result<(), String> {
         let Some(kv) = &event.kv else { return Ok(()) };
         // etcd sends none for a key that its revision has created, even if it has deleted it first.
         let is_new = event.r#type() == EventType::Put && kv.create_revision == kv.mod_revision;
-        let is_due = self.request.prev_kv && !is_new && truth.kv_at(&kv.key, at - 1).is_some();
-        if is_due && truth.compacted() < at {
+        let has_prev = !is_new && truths.model.kv_at(&kv.key, at - 1).is_some();
+        if self.request.prev_kv && has_prev && !truths.is_compacted(at..) {
             return Err(format!("revision {at} came without its prev_kv"));
         }
         Ok(())

@@ -456,6 +456,7 @@ fn rule(oracle: &str) -> &'static str {
         "prompt" => "a calm cluster responds in the time that its messages and syncs take",
         "rest" => "a cluster without calls has done its duties, and sends only heartbeats",
         "cause" => "each refusal, election, alarm and delay has a cause in the world",
+        "kept" => "no acknowledged write is given up while a reachable machine has it",
         "at-rest" => "a cluster that is left alone does its duties, and equals a fresh copy",
         "replies" => "a member responds to each call once and in time",
         "catch-up" => "a turn that serves a call catches at most one watch up",

@@ -4,6 +4,8 @@ mod choice;
 mod cluster;
 mod heartbeats;
 #[cfg(feature = "internal")]
+mod owners;
+#[cfg(feature = "internal")]
 mod unattended;
 mod upkeep;
 

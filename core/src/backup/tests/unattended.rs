@@ -3,13 +3,13 @@
 use super::choice::{after_ten_writes, at, restored};
 use super::cluster::timeline;
 use crate::backup::unattended::{Obstacle, Request, SILENCE_MS, choose, replaced_ends};
-use crate::backup::{Inventory, Wanted};
+use crate::backup::{Inventory, Owner, Wanted};
 
 const NEWEST: Request = Request { wanted: Wanted::Newest, timeline: None, given_up: None };
 
 /// The ID of the chosen timeline, or that of a later one and whether the source has it.
 fn outcome(request: Request, source: &Inventory, own: &Inventory) -> Result<u64, (u64, bool)> {
-    match choose(request, source, own) {
+    match choose(request, source, own, &Owner::default()) {
         Ok(chosen) => Ok(chosen.id),
         Err(Obstacle::Superseded { later, is_in_source, .. }) => Err((later.id, is_in_source)),
         Err(other) => panic!("{other:?}"),

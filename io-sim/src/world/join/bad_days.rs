@@ -1,7 +1,7 @@
 //! The shell and the operator of a cluster with `--join` on bad days.
 //!
-//! The oracles follow a history from its first entry, so the backup of `--restore-from` is that of
-//! a cluster without keys. [`forks`](crate::world::forks) restores backups that have some.
+//! Before a cluster has begun, and in a run without a backup, `--restore-from` finds a backup
+//! without keys. Otherwise it restores the run's own.
 
 use quorate_core::life::{Input, Life};
 use quorate_core::start::Decision;
@@ -12,6 +12,7 @@ use crate::world::exchanges::{Exchange, Truth};
 use crate::world::factory::Factory;
 use crate::world::observe::{Observer, Verdict};
 use crate::world::plan::{Fault, Setup};
+use crate::world::table::Content;
 
 /// A restore that a process has begun.
 pub(super) struct Staging {
@@ -19,6 +20,8 @@ pub(super) struct Staging {
     decision: Decision,
     /// When it has all data; `None` if it fails.
     complete_at: Option<u64>,
+    /// The restored store, if the backup has keys.
+    store: Option<Content>,
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
@@ -33,18 +36,32 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Reads the backup, while the machine goes on asking and answering.
     pub(in crate::world) fn stage_restore(&mut self, node: usize, decision: Decision) {
         let (now, run) = (self.now(), self.nodes[node].host.run);
+        let has_keys = self.has_begun && self.backups.is_on();
+        let store = has_keys.then(|| self.read_backup(node, &decision)).transpose();
         let (Some((rest, chance)), Some(join)) = (self.restore_from(), &mut self.join) else {
             let what = "a machine restores without --restore-from";
             return self.object(Verdict::Correctness, ORACLE, what.into());
         };
-        let fails = self.phase == Phase::Faults && join.rng.hits(chance);
+        let fails = self.phase == Phase::Faults && join.rng.hits(chance) || store.is_err();
         let at = now.saturating_add(join.rng.between(rest / 2, rest));
         let complete_at = (!fails).then_some(at);
-        join.machines[node].staging = Some(Staging { run, decision, complete_at });
-        let outcome = if fails { Err("the bucket does not answer".into()) } else { Ok(()) };
+        let why = store.as_ref().err().map_or("the bucket does not answer", String::as_str);
+        let outcome = if fails { Err(why.into()) } else { Ok(()) };
+        let store = store.unwrap_or_default();
+        join.machines[node].staging = Some(Staging { run, decision, complete_at, store });
         let answer = Exchange::Answer(Input::Restored(outcome), Truth::default());
         self.schedule_exchange(node, at, answer);
         self.count_fired(if fails { "restore-failed" } else { "restore-staged" });
+    }
+
+    pub(super) fn has_staged_keys(&self, node: usize) -> bool {
+        let staging = self.join.as_ref().and_then(|join| join.machines[node].staging.as_ref());
+        staging.is_some_and(|it| it.run == self.nodes[node].host.run && it.store.is_some())
+    }
+
+    pub(in crate::world) fn take_staged(&mut self, node: usize) -> Option<Content> {
+        let has_keys = self.has_staged_keys(node);
+        self.join.as_mut()?.machines[node].staging.take()?.store.filter(|_| has_keys)
     }
 
     /// Checks that a founder with `--restore-from` is alone, and has the whole backup.

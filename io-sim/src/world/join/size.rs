@@ -1,13 +1,16 @@
 //! After the faults, a cluster with `--join` must reach the size that its machines allow.
 
+use std::sync::Arc;
+
 use quorate_core::ids::MemberId;
-use quorate_core::member::Facts;
+use quorate_core::member::{Facts, Roster};
 use quorate_core::time::Duration;
 use quorate_proto::etcdserverpb as pb;
 
 use super::ORACLE;
-use crate::world::driver::{MILLISECOND, World};
+use crate::world::driver::{MILLISECOND, SECOND, World};
 use crate::world::factory::Factory;
+use crate::world::node::Node;
 use crate::world::observe::{Observer, Verdict};
 
 /// Election timeouts that all steps together may take, besides the silence before a removal.
@@ -21,7 +24,92 @@ const STABLE_TIMEOUTS: u32 = 5;
 /// Election timeouts within which a silent spare is removed, besides `--replace-after`.
 const SPARE_TIMEOUTS: u64 = 40;
 
+/// Time after which no member repeats an earlier request of the operator.
+const REQUESTS_END_AFTER: u64 = 15 * SECOND;
+
+/// Something that the operator has asked for. A cluster may refuse that, but once the operator has
+/// seen it granted, it must stay.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wanted<T> {
+    wanted: T,
+    made_at: u64,
+    is_granted: bool,
+}
+
+impl Default for Wanted<bool> {
+    fn default() -> Self {
+        Self::granted(false)
+    }
+}
+
+impl<T: PartialEq> Wanted<T> {
+    /// The state before any request.
+    pub(super) const fn granted(wanted: T) -> Self {
+        Self { wanted, made_at: 0, is_granted: true }
+    }
+
+    pub(super) const fn made(wanted: T, now: u64) -> Self {
+        Self { wanted, made_at: now, is_granted: false }
+    }
+
+    pub(super) const fn forget(&mut self) {
+        self.is_granted = false;
+    }
+
+    fn confirm(&mut self, shown: &T, now: u64) {
+        self.is_granted |= *shown == self.wanted && self.made_at + REQUESTS_END_AFTER <= now;
+    }
+
+    fn is_broken_by(&self, shown: &T) -> bool {
+        self.is_granted && *shown != self.wanted
+    }
+}
+
 impl<F: Factory, O: Observer> World<F, O> {
+    /// The operator looks whether the leader shows what was asked for.
+    pub(super) fn confirm_requests(&mut self) {
+        let Some(roster) = self.leader_facts().map(|facts| Arc::clone(&facts.roster)) else {
+            return;
+        };
+        let (now, Some(join)) = (self.queue.now(), &mut self.join) else { return };
+        join.size.confirm(&roster.voters(), now);
+        for (machine, node) in join.machines.iter_mut().zip(&self.nodes) {
+            machine.retirement.confirm(&roster.is_retired(&node.config.name), now);
+        }
+    }
+
+    /// Checks the roster against the operator's requests, so that the other checks may rely on it.
+    fn check_requests(&self, roster: &Roster) -> Result<(), String> {
+        let Some(join) = &self.join else { return Ok(()) };
+        if join.resize.is_some() || join.size.is_broken_by(&roster.voters()) {
+            return Err(format!("it does not take the wanted size {}", join.size.wanted));
+        }
+        for (machine, Node { config, .. }) in join.machines.iter().zip(&self.nodes) {
+            if machine.retirement.is_broken_by(&roster.is_retired(&config.name)) {
+                let wanted = if machine.retirement.wanted { "retired" } else { "admitted" };
+                return Err(format!("machine {} is not {wanted}, as it should be", config.name));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that each machine which is neither lost nor retired works as a member.
+    fn check_machines(&self, facts: &Facts) -> Result<(), String> {
+        let Some(join) = &self.join else { return Ok(()) };
+        for (node, machine) in self.nodes.iter().enumerate() {
+            let is_due = self.is_inside(node) && !facts.roster.is_retired(&machine.config.name);
+            let mut own = facts.members.iter().filter(|it| it.id == machine.id().get());
+            if is_due && !own.any(|member| self.works(member)) {
+                let (name, id, url) =
+                    (&machine.config.name, machine.id(), machine.host.urls.concat());
+                let moved =
+                    if join.machines[node].has_moved { ", to which it has moved" } else { "" };
+                return Err(format!("member {id} on machine {name} does not work at {url}{moved}"));
+            }
+        }
+        Ok(())
+    }
+
     fn leader_facts(&self) -> Option<&Facts> {
         Some(self.nodes[self.leader()?].view.as_ref()?.facts())
     }
@@ -50,7 +138,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             Err(what) => {
                 join.sized_since = None;
-                if now >= self.plan.healing() + allowed + 4 * silence {
+                if now >= self.healed_at + allowed + 4 * silence {
                     let what = format!("the cluster has not reached its size: {what}");
                     self.object(Verdict::Liveness, ORACLE, what);
                 }
@@ -91,23 +179,19 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Checks that no step is left. Returns whether an only voter has a silent spare, which it may
     /// keep or remove.
-    pub(in crate::world) fn check_size(&self) -> Result<bool, &'static str> {
+    pub(in crate::world) fn check_size(&self) -> Result<bool, String> {
         let leader = self.leader().filter(|leader| self.is_inside(*leader));
         let facts = leader.and(self.leader_facts()).ok_or("it has no leader")?;
         let works = |member: &&pb::Member| self.works(member);
         let stays = |member: &&pb::Member| !facts.roster.is_retired(&member.name);
         let (voters, wanted) = (facts.voters().count(), facts.roster.voters());
-        if facts.members.iter().filter(works).filter(stays).count() < self.count_machines(facts) {
-            return Err("a machine is no member at its address");
-        }
-        if self.join.as_ref().is_some_and(|join| join.resize.is_some()) {
-            return Err("it does not take the wanted size");
-        }
+        self.check_requests(&facts.roster)?;
+        self.check_machines(facts)?;
         if voters > wanted {
-            return Err("it has too many voters");
+            return Err("it has too many voters".into());
         }
         if !self.has_all_possible_voters() {
-            return Err("it has too few voters that work");
+            return Err("it has too few voters that work".into());
         }
         let is_spare = |it: &&pb::Member| it.is_learner && facts.roster.contains(MemberId(it.id));
         let is_leaving = |it: &pb::Member| MemberId(it.id) == facts.roster.leaving();
@@ -115,11 +199,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         let may_leave = 2 * others().filter(works).count() > others().count();
         let is_unneeded = |it: &pb::Member| is_leaving(it) || is_spare(&it) && !stays(&it);
         if may_leave && facts.members.iter().any(is_unneeded) {
-            return Err("it keeps a retired member that it does not need");
+            return Err("it keeps a retired member that it does not need".into());
         }
         let has_silent_spare = facts.members.iter().filter(is_spare).any(|spare| !works(&spare));
         if has_silent_spare && voters > 1 {
-            return Err("it keeps a spare that is gone");
+            return Err("it keeps a spare that is gone".into());
         }
         Ok(has_silent_spare)
     }

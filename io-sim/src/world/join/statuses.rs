@@ -1,8 +1,9 @@
 //! Checks what machines tell an operator who runs `cluster status` or `cluster recover`.
 //!
 //! A recovery can lose acknowledged writes, so a majority that is only silent must never be called
-//! lost. The questions change no machine, and the operator does not act on the answers.
+//! lost. The questions change no machine.
 
+use quorate_core::life::recovery::Force;
 use quorate_proto::etcdserverpb::{QuorateClusterMember, QuorateClusterStatus};
 
 use super::ORACLE;
@@ -21,13 +22,15 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         let now = machine.clock.local(self.now());
         let status = life.status(now);
-        let would_recover = life.check_recovery(now, false).is_ok();
+        let would_recover = life.check_recovery(now, Force::No).is_ok();
         if let Err(why) = self.check_advice(node, &status, would_recover) {
             let what = format!("machine {} {why}", machine.config.name);
             self.object(Verdict::Correctness, ORACLE, what);
         }
         if status.is_majority_lost {
             self.count_fired("majority-lost");
+            let now = self.now();
+            self.join.iter_mut().for_each(|join| _ = join.lost_since.get_or_insert(now));
         }
     }
 

@@ -44,6 +44,7 @@ pub(super) enum Stream {
     Limits,
     BadDays,
     Insisting,
+    WorstDay,
 }
 
 impl Stream {

@@ -409,6 +409,31 @@ worded_enum! {
             /// The chance that an attempt fails.
             chance,
         }
+        /// With `--join`, machines lose their disks at the moment of the next acknowledged put.
+        LoseMajority "lose-majority" {
+            /// The earliest time.
+            at,
+            /// The machines that keep their disks, as a bit mask.
+            survivors,
+            /// The time for which the others are off.
+            rest,
+        }
+        /// With `--join`, a machine restarts, and the disk with its log is missing for a while.
+        MountLate "mount-late" {
+            /// The machine.
+            node,
+            /// The time.
+            at,
+            /// Duration.
+            rest,
+        }
+        /// With `--join`, a copy of a member runs elsewhere for seconds, and writes to the bucket.
+        TestCopy "test-copy" {
+            /// The machine.
+            node,
+            /// The time.
+            at,
+        }
     }
 }
 
@@ -435,6 +460,9 @@ impl Setup {
             | Self::SetLimit { at, .. }
             | Self::RemoveLimit { at, .. }
             | Self::SetQuota { at, .. }
+            | Self::LoseMajority { at, .. }
+            | Self::MountLate { at, .. }
+            | Self::TestCopy { at, .. }
             | Self::AddByHand { at } => Some(at),
             _ => None,
         }

@@ -61,6 +61,8 @@ impl Schedule {
         }
         if is_insisting(seed) {
             schedule.add_insisting_fault(&mut Stream::Insisting.rng(seed));
+        } else if has_join(seed) {
+            schedule.add_worst_day(&mut Stream::WorstDay.rng(seed));
         }
         if has_limits(seed) {
             schedule.add_limits();

@@ -68,7 +68,7 @@ pub(super) fn kind_of(entry: &Entry) -> Option<String> {
 /// The facts that outlast a restart, a line for each value.
 fn lasting_facts(facts: &Facts) -> Vec<String> {
     let mut facts = facts.clone();
-    (facts.applied, facts.committed, facts.role) = Default::default();
+    facts.forget_progress();
     (facts.watchers, facts.streams, facts.watchers_behind) = Default::default();
     // A single member learns this from its first read.
     facts.is_single_member = false;

@@ -10,7 +10,7 @@
 //! whatever the run or an earlier script has left behind.
 
 use bytes::Bytes;
-use quorate_core::ids::{MemberId, RequestId};
+use quorate_core::ids::{LogIndex, MemberId, RequestId, Term};
 use quorate_core::member::{ReplicaInput, ToReplica};
 use quorate_core::storage::EntryKind;
 use quorate_proto::raftpb::{self, ConfState, Message, MessageType};
@@ -71,6 +71,7 @@ impl<F: Factory> Peers<'_, F> {
     pub(super) fn settle(&mut self, surroundings: &[ReplicaInput]) {
         surroundings.iter().for_each(|input| self.give(input.clone()));
         self.give(ReplicaInput::HoldCampaign { is_held: false });
+        self.give(ReplicaInput::RequireEntry { holder: None, term: Term(0), index: LogIndex(0) });
         self.tell(ToReplica::Published { members: self.others.clone() });
         self.tell(ToReplica::Paused { is_paused: false });
         self.begin_term(self.others[0]);

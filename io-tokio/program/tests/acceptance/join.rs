@@ -9,6 +9,7 @@ mod restore_from;
 mod retire;
 mod secret;
 mod sick_disks;
+mod worst_days;
 
 use std::time::Duration;
 

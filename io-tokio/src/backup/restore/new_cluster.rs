@@ -17,7 +17,7 @@ use quorate_proto::raftpb::ConfState;
 
 use super::archive::Archive;
 use super::{Caller, Failure, explain, time};
-use crate::bolt::as_etcds;
+use crate::bolt::as_saved;
 use crate::clock::now_ms;
 use crate::overlay::Overlay;
 
@@ -61,7 +61,7 @@ pub fn of_past(
     let alarms = keys(&*past, Table::Alarm)?.into_iter();
     let cleared = alarms.map(|key| Write { table: Table::Alarm, key, value: None });
     let added = raised.into_iter().chain(cleared).chain([origin.row()]);
-    Ok(Arc::new(Overlay::new(Arc::new(as_etcds(&past)?), added)))
+    Ok(Arc::new(Overlay::new(Arc::new(as_saved(&past)?), added)))
 }
 
 /// The rows of a snapshot, with the new cluster's members and position.

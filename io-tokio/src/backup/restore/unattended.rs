@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::backup::unattended::{self, Obstacle, Request, SILENCE_MS};
-use quorate_core::backup::{History, Inventory, Timeline, Wanted};
+use quorate_core::backup::{History, Inventory, Owner, Timeline, Wanted};
 use quorate_core::start::Decision;
 use quorate_core::storage::StateRead;
 use tracing::{info, warn};
@@ -31,6 +31,8 @@ pub(crate) struct RestoreSettings {
     pub(crate) key_file: Option<PathBuf>,
     /// The value of `--backup-url`.
     pub(crate) destination: Option<Location>,
+    /// The machine that restores. It is unknown until the start has read the secret.
+    pub(crate) owner: Owner,
 }
 
 /// Machines compare this text, so it does not depend on their time zones.
@@ -111,7 +113,7 @@ impl RestoreSettings {
         let keys = source.in_order().into_iter().map(|timeline| source.check_key(timeline));
         keys.reduce(Result::or).transpose()?;
         let request = Request { timeline: source.named, ..self.request };
-        unattended::choose(request, &source.inventory, destination)
+        unattended::choose(request, &source.inventory, destination, &self.owner)
             .map_err(|obstacle| explain_obstacle(source, obstacle))
     }
 
@@ -171,6 +173,14 @@ fn raised_rows(
 fn explain_obstacle(source: &Archive, obstacle: Obstacle) -> Failure {
     let (chosen, later, last, is_in_source) = match obstacle {
         Obstacle::Unclear(unclear) => return explain::unclear(source, &unclear),
+        Obstacle::OtherOwner { chosen, later } => {
+            return Failure::new(format!(
+                "these settings lead to timeline {chosen}, but other machines have begun timeline \
+                 {later} since. If that is a copy, such as one for tests, set --restore-timeline \
+                 {chosen}:{:016x}. If the cluster has moved there, set --restore-timeline {later}",
+                later.id
+            ));
+        }
         Obstacle::Superseded { chosen, later, last, is_in_source } => {
             (chosen, later, last, is_in_source)
         }

@@ -65,7 +65,7 @@ pub(super) fn parse_greeting(headers: &HeaderMap, first: &Envelope) -> Greeting 
 
 /// Adds the header [`IDENTITY`], if the member has a record.
 pub(crate) fn show_identity(life: &SharedLife, headers: &mut HeaderMap) {
-    if let Some(identity) = life.lock().identity() {
+    if let Some(identity) = life.with(|life, _| life.identity()) {
         let value = HeaderValue::from_str(&identity.to_text());
         headers.insert(IDENTITY, value.expect("base64 is valid in a header"));
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use quorate_core::backup::unattended::{self, Obstacle, Request};
-use quorate_core::backup::{History, Point, Route, Timeline, Wanted};
+use quorate_core::backup::{History, Owner, Point, Route, Timeline, Wanted};
 use quorate_io_tokio::backup::now_ms;
 use quorate_io_tokio::backup::restore::explain::{self, show};
 use quorate_io_tokio::backup::restore::{Archive, new_cluster, time};
@@ -105,8 +105,8 @@ pub(super) fn restore(args: &Arguments) -> Result<(), Failure> {
 fn setting_for_join(archive: &Archive, timeline: Timeline, wanted: Wanted) -> Option<String> {
     let inventory = &archive.inventory;
     let request = Request { wanted, timeline: Some(timeline), given_up: None };
-    let value = match unattended::choose(request, inventory, inventory) {
-        Err(Obstacle::Superseded { later, .. }) => {
+    let value = match unattended::choose(request, inventory, inventory, &Owner::default()) {
+        Err(Obstacle::Superseded { later, .. } | Obstacle::OtherOwner { later, .. }) => {
             format!("{timeline}:{:016x}, which gives up the later timeline", later.id)
         }
         _ if inventory.choose(wanted) == Ok(timeline) => return None,

@@ -84,6 +84,9 @@ pub(super) enum Command {
         /// Print the plan and what to check first; change nothing.
         #[arg(long)]
         dry_run: bool,
+        /// Do not raise the revision. Lost revisions are then used again, unnoticed by watchers.
+        #[arg(long)]
+        keep_revisions: bool,
     },
     /// Converts the data of a stopped etcd member to Quorate's format.
     Adopt {

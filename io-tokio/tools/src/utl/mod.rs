@@ -37,6 +37,7 @@ mod usage;
 use std::process::ExitCode;
 
 use clap::CommandFactory as _;
+use quorate_core::recovery::Revisions;
 use quorate_io_tokio::cli::Called;
 use quorate_io_tokio::version;
 
@@ -112,8 +113,9 @@ fn run(args: Arguments, called: Called) -> Result<String, Failure> {
         Command::Adopt { etcd_dir, log, data_dir } => {
             adopt::adopt(&etcd_dir, &log.of(&etcd_dir), data_dir.as_deref(), timeout)
         }
-        Command::Recover { data_dir, log, dry_run } => {
-            recover::recover(&data_dir, &log.of(&data_dir), dry_run, timeout)
+        Command::Recover { data_dir, log, dry_run, keep_revisions } => {
+            let revisions = if keep_revisions { Revisions::Kept } else { Revisions::Raised };
+            recover::recover(&data_dir, &log.of(&data_dir), dry_run, revisions, timeout)
         }
         Command::Completion { words } => {
             let name = if called == Called::Etcd { ETCDUTL } else { QUORATE_UTL };

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::member::Config;
+use quorate_core::recovery::Revisions;
 use quorate_core::schema::stored_metadata;
 use quorate_core::storage::{LogContents, LogRead as _, SnapshotMetadata, StateRead};
 use quorate_io_tokio::bootstrap::force_new_cluster::Plan;
@@ -23,6 +24,7 @@ pub(super) fn recover(
     data_dir: &Path,
     wal_dir: &Path,
     is_dry_run: bool,
+    revisions: Revisions,
     timeout: Duration,
 ) -> Result<String, Failure> {
     if is_dry_run {
@@ -30,7 +32,7 @@ pub(super) fn recover(
         let rows = readable.rows()?;
         let stored = (stored_metadata(&*rows)?, rows);
         let (identity, log, _) = wal::read(readable.dir.wal(), &stored.0)?;
-        let plan = plan(identity, &stored, &log.load(&stored.0)?)?;
+        let plan = plan(identity, &stored, &log.load(&stored.0)?, revisions)?;
         return Ok(format!("would do this: {}\n\n{}", plan.describe(identity.member), BEFORE));
     }
     let dir = directory::lock(data_dir, wal_dir, timeout)?;
@@ -39,7 +41,7 @@ pub(super) fn recover(
     let stored = (stored_metadata(&*store.snapshot())?, store.snapshot());
     let (identity, log, mut writer) = wal::open(dir.wal(), &stored.0, wal::Settings::default())?;
     let mut contents = log.load(&stored.0)?;
-    let plan = plan(identity, &stored, &contents)?;
+    let plan = plan(identity, &stored, &contents, revisions)?;
     let text = plan.describe(identity.member);
     plan.carry_out(&mut writer, &mut contents)?;
     dir.forget_other_history()?;
@@ -50,9 +52,11 @@ fn plan(
     identity: MemberIdentity,
     (metadata, snapshot): &(SnapshotMetadata, Arc<dyn StateRead>),
     log: &LogContents,
+    revisions: Revisions,
 ) -> Result<Plan, Failure> {
     let config = Config::of(identity.member, identity.cluster);
-    Plan::of(&config, (metadata, Arc::clone(snapshot)), log).map_err(Failure::new)
+    Plan::with_revisions(&config, (metadata, Arc::clone(snapshot)), log, revisions)
+        .map_err(Failure::new)
 }
 
 const BEFORE: &str = "\

@@ -20,6 +20,7 @@ use std::time::Duration;
 use quorate_core::error::StorageFault;
 use quorate_core::member::Config;
 use quorate_core::mvcc::RowKey;
+use quorate_core::schema::meta;
 use quorate_core::storage::{StateRead, Table, Write};
 use quorate_io_tokio::backup::restore::new_cluster;
 use quorate_io_tokio::bolt::BoltFile;
@@ -165,5 +166,6 @@ fn newest_revision(file: &BoltFile) -> Result<i64, StorageFault> {
         newest = RowKey::parse(key).map(|row| row.at.main);
         if newest.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    newest
+    // After a recovery, only the compacted revision has the raised one until the next write.
+    Ok(newest?.max(meta::load_revision(file, meta::SCHEDULED_COMPACT)?.unwrap_or(0)))
 }

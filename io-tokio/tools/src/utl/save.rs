@@ -43,7 +43,7 @@ pub(crate) fn save_rows(path: &Path, rows: &Arc<dyn StateRead>) -> Result<(), Fa
     // A link stays, and its target is replaced.
     let target = path.is_symlink().then(|| path.canonicalize().ok()).flatten();
     let mut file = PartFile::create(target.as_deref().unwrap_or(path)).map_err(Failure::new)?;
-    for piece in BoltSnapshot::measure(rows)?.with_checksum() {
+    for piece in BoltSnapshot::measure_saved(rows)?.with_checksum() {
         file.write(&piece?).map_err(Failure::new)?;
     }
     file.complete().map_err(Failure::new)

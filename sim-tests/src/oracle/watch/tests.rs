@@ -222,3 +222,25 @@ fn ids_and_refusals_are_checked() {
     let expected = "stream 1: a watch was created although its start revision is compacted";
     assert_eq!(verdict_on(vec![early], vec![made(0)]), expected);
 }
+
+#[test]
+fn compaction_explains_only_the_frames_after_it() {
+    let verdict = |called, response: pb::WatchResponse| {
+        let call = Call::Compact(pb::CompactionRequest { revision: 5, physical: false });
+        let outcome = Outcome::Unknown;
+        let compaction =
+            Operation { id: 1, client: 1, member: 1, called, returned: None, call, outcome };
+        let wants =
+            RequestUnion::CreateRequest(pb::WatchCreateRequest { prev_kv: true, ..create(4) });
+        let request = Traffic::Request(pb::WatchRequest { request_union: Some(wants) });
+        let traffic = [request, Traffic::Response(created(1)), Traffic::Response(response)];
+        let watched = traffic.map(|what| Watched { at: 10, stream: 1, what }).into();
+        let truth = Truth::Changes(changes());
+        described(check(&History { watched, truth, operations: vec![compaction] }))
+    };
+    let cancel = pb::WatchResponse { canceled: true, compact_revision: 5, ..frame(0, vec![]) };
+    for response in [frame(4, vec![delete("a", 4)]), cancel] {
+        assert_eq!(verdict(9, response.clone()), "fine");
+        assert_ne!(verdict(11, response), "fine");
+    }
+}

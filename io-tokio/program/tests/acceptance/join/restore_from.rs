@@ -17,7 +17,7 @@ use crate::support::{
 const NEW_BASE: &str = "the backup has a new base";
 const RESTORED: &str = "this machine has restored";
 
-fn url(folder: &Path) -> String {
+pub(super) fn url(folder: &Path) -> String {
     format!("file://{}", folder.display())
 }
 
@@ -43,25 +43,25 @@ fn wait_for_revision(backup: &Path, revision: i64) {
     wait_for("an upload", || files(backup).iter().any(|file| ends_at(file, revision)));
 }
 
-fn restoring(count: usize, backup: &Path) -> Machines {
+pub(super) fn restoring(count: usize, backup: &Path) -> Machines {
     let from = format!("--restore-from={}", url(backup));
     Machines::new(count, count, &[&from, "--restore-at=", "--restore-timeline="])
 }
 
 /// Lets the machines write a backup, and restore it without a wait for heartbeats.
-fn back_up_to(machines: &mut Machines, backup: &Path) {
+pub(super) fn back_up_to(machines: &mut Machines, backup: &Path) {
     for member in &mut machines.cluster.members {
         member.replace_flag("backup-url", &url(backup));
         fs::write(member.points.join("no-silence"), "").unwrap();
     }
 }
 
-fn value(machines: &Machines, at: usize) -> String {
+pub(super) fn value(machines: &Machines, at: usize) -> String {
     machines.ctl(at, "get key --print-value-only").trim().to_owned()
 }
 
 /// Changes the key, and waits until the backup can restore that. Returns the revision.
-fn put(machines: &Machines, backup: &Path, value: &str) -> i64 {
+pub(super) fn put(machines: &Machines, backup: &Path, value: &str) -> i64 {
     wait_for("a base", || machines.cluster.members.iter().any(|it| it.log().contains(NEW_BASE)));
     let api = Api::new(machines.secret.port(&machines[0]));
     let revision = wait_for_some("a put", || api.put("key", value.into()).ok());
@@ -310,7 +310,7 @@ fn survivor_that_is_older_than_the_backup_is_recovered_only_by_force() {
     successor.start(&[0]);
     put(&successor, backup.path(), "newest");
     successor.wipe(0);
-    expect_refusal("has gone on without this member");
+    expect_refusal("but the backup has");
     fs::remove_dir_all(backup.path()).unwrap();
     fs::create_dir(backup.path()).unwrap();
     expect_refusal("lacks this member's timeline");

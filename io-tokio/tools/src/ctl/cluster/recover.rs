@@ -25,9 +25,11 @@ const START_MIN: Duration = Duration::from_secs(120);
 /// Operands and flags of `cluster recover`.
 #[derive(Args, Debug)]
 pub(crate) struct Arguments {
+    /// the member's name or ID; by default the one with the newest data
     #[arg(value_name = "[name]")]
     names: Vec<String>,
-    /// recover although silent voters or the backup may have newer data, which is then lost
+    /// recover although silent voters or the backup may have newer data, which is then lost; with
+    /// a name, also although a member that answers has newer data
     #[arg(long)]
     force: bool,
     /// time limit of waiting until the lost voters' machines answer with empty disks
@@ -93,9 +95,16 @@ async fn request<'a>(args: &Arguments, views: &'a Views) -> Result<&'a View, Obs
     if views.are_all_refused() {
         return Err(Obstacle::Final("all endpoints refuse this client".to_owned()));
     }
-    let view = chosen.map_err(Obstacle::Passing)?;
+    let view = chosen?;
     let name = &view.status.leaderless_name;
-    let command = if args.force { "recover-by-force" } else { "recover" };
+    // An earlier release shows no ID, and knows only one kind of force.
+    let command = match args.force {
+        false => "recover",
+        true if args.names.is_empty() && view.status.leaderless_id != 0 => {
+            "recover-newest-by-force"
+        }
+        true => "recover-by-force",
+    };
     let unknown = |why: &str| {
         Obstacle::Final(format!(
             "{name} has not confirmed the request ({why}); `cluster status` shows whether it leads"
@@ -116,28 +125,65 @@ async fn request<'a>(args: &Arguments, views: &'a Views) -> Result<&'a View, Obs
 }
 
 /// Finds the named member, or the one that all machines take for the newest.
-fn choose<'a>(args: &Arguments, views: &'a Views) -> Result<&'a View, String> {
-    let best = &views.best().ok_or("no endpoint answers")?.status;
+fn choose<'a>(args: &Arguments, views: &'a Views) -> Result<&'a View, Obstacle> {
+    let passing = |why: &str| Obstacle::Passing(why.to_owned());
+    let best = &views.best().ok_or_else(|| passing("no endpoint answers"))?.status;
     if has_leader(best) {
-        return Err("a member names a leader, but its /readyz does not confirm that".to_owned());
+        return Err(passing("a member names a leader, but its /readyz does not confirm that"));
     }
-    let newest = views.answered.iter().map(|view| &view.status.newest_name);
-    let mut newest: Vec<&String> = newest.filter(|name| !name.is_empty()).collect();
-    newest.dedup();
-    let name = match (args.names.first(), newest.as_slice()) {
-        (Some(name), _) | (None, &[name]) => name,
-        (None, []) => {
-            return Err(format!("no member with data answers. The cluster {}", best.next));
+    match args.names.first() {
+        Some(word) => find_named(word, views),
+        None => find_newest(best, views).map_err(Obstacle::Passing),
+    }
+}
+
+fn find_named<'a>(word: &str, views: &'a Views) -> Result<&'a View, Obstacle> {
+    let is_meant = |name: &str, id: u64| name == word || id != 0 && format!("{id:x}") == word;
+    let answers = |view: &&View| is_meant(&view.status.leaderless_name, view.status.leaderless_id);
+    let mut found: Vec<&View> = views.answered.iter().filter(answers).collect();
+    // An empty machine may have taken the name over.
+    found.sort_by_key(|view| (view.status.voters == 0, view.status.leaderless_id));
+    found.dedup_by_key(|view| view.status.leaderless_id);
+    let mut rows = views.answered.iter().flat_map(|view| &view.status.members);
+    match found[..] {
+        [_, second, ..] if second.status.voters > 0 => Err(Obstacle::Final(format!(
+            "several members are called {word}; name one by its ID in `cluster status`"
+        ))),
+        [view, ..] => Ok(view),
+        [] if views.best().is_some_and(|view| view.status.voters > 0)
+            && !rows.any(|row| is_meant(&row.name, row.id)) =>
+        {
+            Err(Obstacle::Final(format!("no member is called {word:?}; see `cluster status`")))
         }
-        (None, [first, second, ..]) => {
-            return Err(format!(
-                "the machines disagree whether {first} or {second} has the newest data; let them \
-                 reach each other, or name one"
-            ));
-        }
+        [] => Err(Obstacle::Passing(missing_endpoint(word))),
+    }
+}
+
+fn find_newest<'a>(best: &QuorateClusterStatus, views: &'a Views) -> Result<&'a View, String> {
+    let statuses = views.answered.iter().map(|view| &view.status);
+    let mut choices = statuses.filter(|status| !status.newest_name.is_empty());
+    // An earlier release tells only names, and compares only the applied entries.
+    let first = choices.clone().max_by_key(|status| status.newest_id != 0);
+    let first =
+        first.ok_or_else(|| format!("no member with data answers. The cluster {}", best.next))?;
+    let is_chosen = |name: &String, id: u64| {
+        *name == first.newest_name && (id == first.newest_id || id == 0 || first.newest_id == 0)
     };
-    let found = views.answered.iter().find(|view| view.status.leaderless_name == *name);
-    found.ok_or_else(|| format!("no endpoint answers as {name}; add its client URL to --endpoints"))
+    if let Some(other) = choices.find(|other| !is_chosen(&other.newest_name, other.newest_id)) {
+        return Err(format!(
+            "the machines disagree whether {} or {} has the newest data; let them reach each \
+             other, or name one",
+            first.newest_name, other.newest_name
+        ));
+    }
+    let members = views.answered.iter().filter(|view| view.status.voters > 0);
+    let mut found =
+        members.filter(|view| is_chosen(&view.status.leaderless_name, view.status.leaderless_id));
+    found.next().ok_or_else(|| missing_endpoint(&first.newest_name))
+}
+
+fn missing_endpoint(name: &str) -> String {
+    format!("no endpoint answers as {name}; add its client URL to --endpoints")
 }
 
 async fn await_leader(
@@ -152,11 +198,10 @@ async fn await_leader(
         let views = Views::collect(&member.client, session).await;
         if let Some(status) = confirm_leader(&views, session).await {
             eprintln!(
-                "{name} is recovered. Check the data: the last writes may be missing. Their \
-                 revisions are used again, so restart clients that watch or cache. Other voters \
-                 that still have data now stop: move their data directories away, or delete their \
-                 volumes. Empty machines with --join come back by themselves, others with `member \
-                 add`."
+                "{name} is recovered. Check the data: the last writes may be missing. The revision \
+                 is raised, so clients that watch are told to list again. Other voters that still \
+                 have data now stop: move their data directories away, or delete their volumes. \
+                 Empty machines with --join come back by themselves, others with `member add`."
             );
             return Ok(status);
         }

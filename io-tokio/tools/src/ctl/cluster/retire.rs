@@ -20,7 +20,7 @@ const ARRIVAL_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
 pub(in crate::ctl) struct Arguments {
-    /// the machine's name, as `cluster status` shows it
+    /// the machine's name, as `cluster status` shows it, or the ID of one member
     #[arg(value_name = "<name>")]
     name: Vec<String>,
     /// lets a retired machine join again
@@ -85,7 +85,28 @@ fn member_called<'a>(
     status: &'a QuorateClusterStatus,
     name: &str,
 ) -> Option<&'a QuorateClusterMember> {
-    status.members.iter().find(|member| member.name == name)
+    status.members.iter().find(|member| is_meant(member, name))
+}
+
+fn is_meant(member: &QuorateClusterMember, word: &str) -> bool {
+    member.name == word || format!("{:x}", member.id) == word
+}
+
+/// Refuses a name that several machines have, such as a dead one and its successor.
+fn check_unique(status: &QuorateClusterStatus, name: &str) -> Result<(), Failure> {
+    let named = status.members.iter().filter(|member| is_meant(member, name));
+    let choices: Vec<String> = named
+        .filter(|member| !member.peer_urls.is_empty())
+        .map(|member| {
+            let QuorateClusterMember { id, role, peer_urls, condition, .. } = member;
+            format!("\n  {id:x}  {role} at {}: {condition}", peer_urls.join(","))
+        })
+        .collect();
+    if choices.len() < 2 {
+        return Ok(());
+    }
+    let choices = choices.concat();
+    Err(Failure::new(format!("several machines are called {name}; retire one by its ID:{choices}")))
 }
 
 /// Whether the machine has a vote that no other machine could take.
@@ -95,7 +116,8 @@ fn lacks_spare(status: &QuorateClusterStatus, name: &str) -> bool {
         return false;
     }
     let stays = |member: &&QuorateClusterMember| {
-        member.role != "learner" && member.name != name && !status.retired.contains(&member.name)
+        let mut leaving = status.retired.iter().map(String::as_str).chain([name]);
+        member.role != "learner" && !leaving.any(|word| is_meant(member, word))
     };
     status.members.iter().filter(stays).count() < status.voters_wanted as usize
 }
@@ -107,7 +129,12 @@ async fn await_spare(
     deadline: Instant,
 ) -> Result<(), Failure> {
     let mut has_said = false;
-    while lacks_spare(&status(client, session).await?, name) {
+    loop {
+        let known = status(client, session).await?;
+        check_unique(&known, name)?;
+        if !lacks_spare(&known, name) {
+            return Ok(());
+        }
         if Instant::now() >= deadline {
             return Err(Failure::new(format!(
                 "no spare can take the vote of {name}, so nothing is changed. Start another \
@@ -119,7 +146,6 @@ async fn await_spare(
         }
         sleep(POLL_INTERVAL).await;
     }
-    Ok(())
 }
 
 fn unfinished(name: &str, last: &QuorateClusterStatus) -> Failure {

@@ -147,7 +147,7 @@ impl Host {
     }
 
     fn identity(&self) -> Option<Identity> {
-        self.life.as_ref()?.identity().cloned()
+        self.life.as_ref()?.identity()
     }
 
     /// The input of a peer to which this member connects, if it is open.

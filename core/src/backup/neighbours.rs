@@ -1,0 +1,91 @@
+//! A leader's look at the other timelines in its bucket: whether one is being written, and whether
+//! one has replaced its own.
+//!
+//! Old timelines stay until an operator removes them. So a search lists the heartbeats only of
+//! those that are new to it, and of one more in turn.
+
+use alloc::collections::VecDeque;
+
+use super::bucket::{Bucket, Fault, Folder, Listed};
+use super::heartbeat::{Heartbeat, HeartbeatName};
+use super::name::Timeline;
+use super::owner::Owner;
+use crate::schema::origin::Cause;
+
+/// Most timelines that are remembered, and that are new to one search.
+const KNOWN_MAX: usize = 256;
+const NEW_MAX: usize = 8;
+
+/// A timeline that was restored from this leader's, on its own machines, while it did not run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Successor {
+    /// This leader's timeline.
+    pub replaced: Timeline,
+    /// The restored one.
+    pub timeline: Timeline,
+    /// The last revision of that.
+    pub revision: i64,
+}
+
+/// The knowledge that one search leaves to the next. All times are those of the bucket.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Neighbours {
+    /// Each with the time of its last heartbeat. The one to look at next is the first.
+    known: VecDeque<(Timeline, u64)>,
+    /// The time of the last heartbeat in the leader's own timeline, at the last search.
+    own_ms: Option<u64>,
+    /// A timeline that another cluster has written to meanwhile.
+    pub(super) written: Option<Timeline>,
+    pub(super) successor: Option<Successor>,
+}
+
+impl Neighbours {
+    /// Searches beside the leader's timeline, whose last heartbeat was stored at `own_ms`.
+    pub(super) fn search(
+        &mut self,
+        bucket: &dyn Bucket,
+        (own, own_ms): (Timeline, Option<u64>),
+        owner: &Owner,
+    ) -> Result<(), Fault> {
+        (self.written, self.successor) = (None, None);
+        let since_ms = core::mem::replace(&mut self.own_ms, own_ms).or(own_ms);
+        let mut others = bucket.timelines()?;
+        others.retain(|other| other.id != own.id);
+        self.known.retain(|(known, _)| others.contains(known));
+        others.retain(|other| self.known.iter().all(|(known, _)| known != other));
+        others.truncate(NEW_MAX.min(KNOWN_MAX - self.known.len()));
+        let again = self.known.pop_front().map(|(known, last_ms)| (known, Some(last_ms)));
+        for (other, before_ms) in others.into_iter().map(|new| (new, since_ms)).chain(again) {
+            let newest = newest_heartbeat(bucket, other)?;
+            self.known.push_back((other, newest.map_or(0, |(_, stored_ms)| stored_ms)));
+            let is_news = |(_, stored_ms): &(_, u64)| before_ms.is_some_and(|ms| ms < *stored_ms);
+            let Some((name, _)) = newest.filter(is_news) else { continue };
+            self.written = Some(other);
+            let Some(heartbeat) = Heartbeat::read(bucket, name)? else { continue };
+            let origin = heartbeat.origin;
+            let is_restored = origin.cause() == Cause::Restore && origin.parent == own.id;
+            if is_restored && heartbeat.owner.is_same(owner) {
+                let revision = heartbeat.last.revision;
+                self.successor = Some(Successor { replaced: own, timeline: other, revision });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The name of a timeline's last heartbeat, and when that was stored.
+fn newest_heartbeat(
+    bucket: &dyn Bucket,
+    timeline: Timeline,
+) -> Result<Option<(HeartbeatName, u64)>, Fault> {
+    let mut newest = None;
+    bucket.visit(Folder::Heartbeats(timeline), &mut |listed| {
+        if let Listed::Heartbeat(name, stored_ms) = listed
+            && !name.is_probe()
+        {
+            newest = newest.max(Some((name, stored_ms)));
+        }
+    })?;
+    Ok(newest)
+}

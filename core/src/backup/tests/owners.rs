@@ -1,0 +1,108 @@
+//! Copies and successors of a cluster share its bucket, and are told apart by their owners.
+
+use alloc::string::String;
+
+use super::choice::restored;
+use super::cluster::{Leader, Memory, settings, timeline};
+use crate::backup::unattended::{Objection, Obstacle, Request, check_recovery, choose};
+use crate::backup::{Notice, Owner, Wanted};
+
+const NEWEST: Request = Request { wanted: Wanted::Newest, timeline: None, given_up: None };
+
+fn owner(secret: &str, url: &str) -> Owner {
+    Owner::new(&[secret], &[String::from(url)], &[], None)
+}
+
+fn production() -> Owner {
+    owner("secret", "https://a:2380")
+}
+
+/// They differ in only one of both things.
+fn other_owners() -> [Owner; 2] {
+    [owner("other", "https://a:2380"), owner("secret", "https://staging:2380")]
+}
+
+fn owned(mut leader: Leader, owner: Owner) -> Leader {
+    leader.machine.set_owner(owner);
+    leader
+}
+
+fn after_ten_writes() -> (Memory, Leader) {
+    let (bucket, mut leader) =
+        (Memory::default(), owned(Leader::first(settings(3_600)), production()));
+    bucket.run(&mut [&mut leader], 10, true);
+    bucket.run(&mut [&mut leader], 5, false);
+    (bucket, leader)
+}
+
+#[test]
+fn other_owner_is_ignored_if_the_cluster_has_gone_on_and_is_asked_about_otherwise() {
+    for other_owner in other_owners() {
+        let (bucket, mut leader) = after_ten_writes();
+        bucket.run(&mut [&mut owned(restored(&bucket, 1, 2), other_owner)], 10, true);
+        let ask = || choose(NEWEST, &bucket.inventory(), &bucket.inventory(), &production());
+        let recover = || check_recovery(&bucket.inventory(), 1, 10, &production());
+        assert_eq!(ask(), Err(Obstacle::OtherOwner { chosen: timeline(1), later: timeline(2) }));
+        assert!(matches!(recover(), Err(Objection::Unclear(_))), "{:?}", recover());
+        bucket.run(&mut [&mut leader], 5, false);
+        assert_eq!((ask(), recover()), (Ok(timeline(1)), Ok(())));
+    }
+}
+
+#[test]
+fn successor_on_the_same_machines_is_restored_and_outranks_a_survivor() {
+    let (bucket, _) = after_ten_writes();
+    // It has turned TLS off.
+    let successor = owner("secret", "http://a:2380");
+    bucket.run(&mut [&mut owned(restored(&bucket, 1, 2), successor)], 10, true);
+    let inventory = bucket.inventory();
+    assert_eq!(choose(NEWEST, &inventory, &inventory, &production()), Ok(timeline(2)));
+    assert!(matches!(check_recovery(&inventory, 1, 10, &production()), Err(Objection::Newer(_))));
+}
+
+#[test]
+fn copy_writes_nothing_to_the_timeline_of_its_original() {
+    for other_owner in other_owners() {
+        let (bucket, leader) = after_ten_writes();
+        let (before, mut copy) = (bucket.names(), owned(leader.next(settings(3_600)), other_owner));
+        bucket.run(&mut [&mut copy], 5, true);
+        assert_eq!(bucket.names(), before);
+        assert!(copy.notices.iter().any(|notice| matches!(notice, Notice::Branch(_))));
+    }
+}
+
+#[test]
+fn leader_warns_only_while_another_cluster_writes() {
+    let (bucket, mut leader) = after_ten_writes();
+    let [other_owner, _] = other_owners();
+    let mut copy = owned(restored(&bucket, 1, 2), other_owner);
+    let mut count_warnings = |others: Option<&mut Leader>| {
+        leader.notices.clear();
+        let mut all = alloc::vec::Vec::from_iter(others.into_iter().chain([&mut leader]));
+        bucket.run(&mut all, 40, true);
+        leader.notices.iter().filter(|it| matches!(it, Notice::OtherWriter { .. })).count()
+    };
+    assert_eq!(count_warnings(None), 0);
+    assert!(count_warnings(Some(&mut copy)) > 0);
+    count_warnings(None);
+    assert_eq!(count_warnings(None), 0);
+}
+
+#[test]
+fn data_that_returns_gives_way_only_to_a_restore_that_nobody_has_given_up() {
+    let [other_owner, _] = other_owners();
+    for (restorer, given_up, gives_way) in [
+        (production(), Some(None), true),
+        (production(), Some(Some(2)), false),
+        (production(), None, false),
+        (other_owner, Some(None), false),
+    ] {
+        let (bucket, leader) = after_ten_writes();
+        bucket.run(&mut [&mut owned(restored(&bucket, 1, 2), restorer)], 10, true);
+        let mut returned = owned(leader.next(settings(3_600)), production());
+        given_up.into_iter().for_each(|given_up| returned.machine.set_restoring(given_up));
+        bucket.run(&mut [&mut returned], 5, true);
+        let is_superseded = returned.notices.iter().any(|it| matches!(it, Notice::Superseded(_)));
+        assert_eq!(is_superseded, gives_way, "{given_up:?}");
+    }
+}

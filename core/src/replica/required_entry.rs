@@ -1,0 +1,32 @@
+//! Keeps this member from electing a log that lacks an entry which a peer has shown.
+//!
+//! Raft needs no such rule, because most voters have each committed entry. But a voter that was
+//! rolled back has forgotten its share. The [table](crate::evidence) says which entry is required.
+
+use quorate_proto::raftpb::{Message, MessageType};
+
+use super::Replica;
+use crate::evidence::LogPosition;
+use crate::ids::MemberId;
+
+/// See [`ReplicaInput::RequireEntry`](crate::member::ReplicaInput::RequireEntry).
+#[derive(Debug, Default)]
+pub(super) struct RequiredEntry {
+    pub(super) holder: Option<MemberId>,
+    pub(super) position: LogPosition,
+}
+
+impl Replica {
+    /// Whether a log with this last term and index may get this member's vote.
+    pub(super) fn may_be_elected(&self, (term, index): (u64, u64)) -> bool {
+        let RequiredEntry { holder, position } = self.required;
+        // This member follows no leader of another history, so it must not wait for one.
+        LogPosition { term, index } >= position
+            || holder.is_some_and(|holder| self.parted_logs.has_parted(holder))
+    }
+
+    pub(super) fn asks_vote_in_vain(&self, message: &Message) -> bool {
+        matches!(message.r#type(), MessageType::MsgVote | MessageType::MsgPreVote)
+            && !self.may_be_elected((message.log_term, message.index))
+    }
+}

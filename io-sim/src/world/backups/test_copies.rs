@@ -1,0 +1,62 @@
+//! Copies of a member that run on another machine for a few seconds, with the cluster's bucket.
+
+use quorate_core::backup::{Backup, Fault, Inventory, Owner, Settings, Timeline};
+
+use super::{Backups, EPOCH_MS};
+use crate::world::bucket::Objects;
+use crate::world::driver::MILLISECOND;
+use crate::world::factory::Factory;
+use crate::world::single::{Directory, Single};
+
+const TICK_MS: u64 = 250;
+const TICKS: u64 = 12;
+
+impl Backups {
+    pub(in crate::world) const fn is_on(&self) -> bool {
+        self.settings.is_some()
+    }
+
+    pub(in crate::world) const fn objects(&self) -> &Objects {
+        &self.objects
+    }
+
+    pub(in crate::world) fn inventory(&self) -> Result<Inventory, Fault> {
+        Inventory::load(&self.objects.reader())
+    }
+
+    pub(in crate::world) fn is_of_test_copy(&self, timeline: Timeline) -> bool {
+        self.test_copies.contains(&timeline)
+    }
+
+    /// Writes what a copy of this directory has written in the seconds before `now`.
+    pub(in crate::world) fn run_test_copy<F: Factory>(
+        &mut self,
+        factory: &F,
+        directory: Directory,
+        now: u64,
+    ) -> Option<()> {
+        let settings = Settings { seed: self.rng.bits(), ..self.settings? };
+        let began_ms = EPOCH_MS + now / MILLISECOND - TICKS * TICK_MS;
+        let mut copy = Single::open(factory, directory, Some(Backup::new(settings)), began_ms)?;
+        let facts = copy.view.as_ref()?.facts();
+        let owner = Owner::new(&[], &["http://staging:2380".into()], &[], Some(facts));
+        copy.backup.as_mut()?.set_owner(owner);
+        // A bucket without the cluster's heartbeats does not say whose it is.
+        let original = Timeline { id: facts.timeline, key: settings.key };
+        self.objects.heartbeats(original).iter().find(|(name, _)| name.index > 0)?;
+        copy.lead();
+        for tick in 0..TICKS {
+            copy.put(format!("test {tick}"));
+            copy.pass(&self.objects, TICK_MS);
+        }
+        self.test_copies.push(Timeline { id: copy.view?.facts().timeline, ..original });
+        Some(())
+    }
+
+    /// The bucket without their timelines, of which the oracles know nothing.
+    pub(super) fn own_objects(&self) -> Objects {
+        let objects = self.objects.clone();
+        self.test_copies.iter().for_each(|timeline| objects.remove(*timeline));
+        objects
+    }
+}

@@ -1,0 +1,42 @@
+//! The machine that a backup runs on: it says whose the backup is, and can be told to stop.
+
+use std::sync::Arc;
+
+use quorate_core::backup::Owner;
+use quorate_core::backup::unattended::Request;
+use quorate_core::member::Facts;
+
+use crate::transport::Dialer;
+use crate::transport::peers::SharedLife;
+
+/// The peer URLs of a machine, and its `--join`.
+#[derive(Clone, Debug)]
+pub(crate) struct Addresses {
+    pub(crate) own: Vec<String>,
+    pub(crate) join: Vec<String>,
+}
+
+pub(crate) struct Host {
+    pub(crate) addresses: Addresses,
+    pub(crate) dialer: Dialer,
+    pub(crate) life: Arc<SharedLife>,
+    /// `--restore-from`, and the flags beside it.
+    pub(crate) restore: Option<Request>,
+}
+
+impl Addresses {
+    /// The machine as it is now. Its secret may change while it runs.
+    pub(crate) fn owner(&self, dialer: &Dialer, facts: Option<&Facts>) -> Owner {
+        let text = dialer.secret_fingerprints();
+        // Each fingerprint follows the word for its place in a rotation.
+        let secrets: Vec<&str> =
+            text.split(',').filter_map(|secret| secret.split_whitespace().last()).collect();
+        Owner::new(&secrets, &self.own, &self.join, facts)
+    }
+}
+
+impl Host {
+    pub(super) fn owner(&self, facts: &Facts) -> Owner {
+        self.addresses.owner(&self.dialer, Some(facts))
+    }
+}
