@@ -135,7 +135,10 @@ impl Findings<'_> {
         }
         let unanswered = self.voters().filter(|voter| self.answer_of(voter).is_none());
         let absent: Vec<&Member> = unanswered.filter(|voter| !self.is_unsupported(voter)).collect();
-        if !self.blocks_elections(absent.len()) {
+        // An emptied voter answers, but does not vote before a leader has filled it.
+        let answers = self.voters().filter_map(|voter| self.answer_of(voter));
+        let abstaining = answers.filter(|it| self.source.has_begun() && !it.has_usable_data());
+        if absent.is_empty() || !self.blocks_elections(absent.len() + abstaining.count()) {
             return Advice::MostAnswer;
         }
         let labels: Vec<String> =

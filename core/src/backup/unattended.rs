@@ -95,6 +95,11 @@ pub fn choose(
     let Some(own) = source.timelines.get(&chosen) else {
         return Err(Obstacle::Unclear(Unclear::Absent(chosen.id)));
     };
+    // Its original may have been removed, or may have written nothing yet.
+    let is_of_others = own.owner().is_some_and(|it| owner.is_foreign_to(it));
+    if request.timeline.is_none() && has_branched(own) && is_of_others {
+        return Err(Obstacle::Unclear(Unclear::Several(source.in_order())));
+    }
     let is_later = |(timeline, other): &(&Timeline, &Contents)| {
         if timeline.id == chosen.id {
             // A cluster keeps its timeline when its backup gets another location or key.
@@ -118,14 +123,18 @@ pub fn choose(
         return Ok(chosen);
     }
     // An earlier release does not say whose copy it is.
-    let has_branched = contents.origin().is_some_and(|origin| origin.cause() == Cause::Copy);
-    let is_unclaimed_copy = has_branched && later.id != chosen.id && !is_owned(contents);
+    let is_unclaimed_copy = has_branched(contents) && later.id != chosen.id && !is_owned(contents);
     if is_foreign(contents) || is_unclaimed_copy {
         return Err(Obstacle::OtherOwner { chosen, later });
     }
     let last = contents.last();
     let is_in_source = source.timelines.get(&later).is_some_and(|copy| copy.last() >= last);
     Err(Obstacle::Superseded { chosen, later, last, is_in_source })
+}
+
+/// Whether it began because another cluster had written to its parent.
+fn has_branched(contents: &Contents) -> bool {
+    contents.origin().is_some_and(|origin| origin.cause() == Cause::Copy)
 }
 
 /// Among several histories, these machines take the one that is known to be theirs.

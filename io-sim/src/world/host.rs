@@ -45,6 +45,8 @@ pub(super) struct Host {
     /// The disk with the log is not mounted before this time.
     pub(super) log_mounted_at: u64,
     pub(super) life: Option<Life>,
+    /// Whether its process has started with the `--join` of a second cluster.
+    pub(super) has_other_list: bool,
     pub(super) ballot: Ballot,
     /// The URLs with which its connections have greeted.
     pub(super) greets_with: Vec<String>,
@@ -73,6 +75,7 @@ impl Host {
             off_until: 0,
             log_mounted_at: 0,
             life: None,
+            has_other_list: false,
             ballot: Ballot::default(),
             greets_with: Vec::new(),
             greeted: BTreeSet::new(),

@@ -39,6 +39,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             Err(Refusal::OtherHistory(_)) => return self.move_directory_away(node),
         }
         let (settings, member) = (self.join_settings(node), &mut self.nodes[node]);
+        member.host.has_other_list = member.host.stray == Some(Stray::Successor);
         let place = (node as u64 + 1) << 32 | member.host.run;
         let seed = Rng::new(self.plan.seed, Purpose::Operator, place).bits();
         let mut life = Life::new(settings, member.host.files.identity.clone(), seed);

@@ -121,6 +121,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             return;
         }
         self.commits.revision_max = self.commits.revision_max.max(view.kv().revision().get());
+        // A member that starts on a snapshot has come so far without applying an entry.
+        let past = self.past.entry(facts.member).or_default();
+        past.applied = past.applied.max(facts.applied);
         if facts.role.leader.is_some() {
             self.nodes[node].host.ballot.forget_shown();
         }

@@ -103,8 +103,13 @@ impl<F: Factory, O: Observer> World<F, O> {
             let is_copy =
                 |it: &Node<F>| it.host.stray == Some(Stray::Copy) && it.config.member == id;
             let mut listed = member.known.iter().filter(|it| it.id == id.get());
-            if self.nodes.iter().any(is_copy) && listed.all(|it| it.peer_ur_ls != member.host.urls)
-            {
+            let has_moved = listed.all(|it| it.peer_ur_ls != member.host.urls);
+            let has_other_list = |it: &Node<F>| it.serves_clients() && it.host.has_other_list;
+            // The manual says that such a member can take itself for a copy.
+            if has_moved && self.nodes.iter().any(has_other_list) {
+                return self.switch_off(node, READING);
+            }
+            if has_moved && self.nodes.iter().any(is_copy) {
                 self.cross(Limit::Copy);
             }
             let what = format!("member {id} has its cluster's history, but stops: {advice}");

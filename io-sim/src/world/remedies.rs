@@ -147,7 +147,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         let additions =
             replay.plan_recovery(log.hard_state, Revisions::Raised, now_ms, member.rng.bits())?;
-        let held = self.commits.last_held(&self.nodes[node]);
+        // After a limit, two histories may have entries of equal index and term.
+        let has_one_history = self.crossed.is_none();
+        let held =
+            if has_one_history { self.commits.last_held(&self.nodes[node]) } else { LogIndex(0) };
         let (hard_state, entries) = (Some(additions.hard_state), additions.entries);
         let member = &mut self.nodes[node];
         member.write_offline(Persist { number: 1, hard_state, entries, snapshot: None }, None);

@@ -30,8 +30,7 @@ pub struct Plan {
     pub revision: i64,
     /// The members that will be removed.
     pub removed: Vec<pb::Member>,
-    /// The revision from which the member goes on.
-    first_revision: i64,
+    raises_revision: bool,
     entries: Vec<Entry>,
     hard_state: HardState,
 }
@@ -60,16 +59,17 @@ impl Plan {
         revisions: Revisions,
     ) -> Result<Self, String> {
         let replay = Replay::of(config, snapshot, log)?;
-        let Additions { entries, hard_state, removed, revision: first_revision } =
+        let Additions { entries, hard_state, removed, revision: raised } =
             replay.plan_recovery(log.hard_state, revisions, now_ms(), rand::random())?;
         let (last, last_term) = replay.last;
+        let revision = replay.view.kv().revision().get();
         Ok(Self {
             last,
             last_term,
             kept: last.get().saturating_sub(log.hard_state.commit.max(stored.index).get()),
-            revision: replay.view.kv().revision().get(),
+            revision,
             removed,
-            first_revision,
+            raises_revision: raised > revision,
             entries,
             hard_state,
         })
@@ -104,9 +104,9 @@ impl Plan {
             [] => "there is no other member to remove".to_owned(),
             names => format!("permanently removes {}", names.join(", ")),
         };
-        let raised = match self.first_revision {
-            first if first == self.revision => String::new(),
-            first => format!("; revisions go on from {first}, and older ones count as compacted"),
+        let raised = match self.raises_revision {
+            true => "; raises the revision, so all older ones count as compacted",
+            false => "",
         };
         format!(
             "member {member} becomes the only member, at entry {} of term {} (revision {}; keeps \

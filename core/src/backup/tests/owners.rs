@@ -5,7 +5,7 @@ use alloc::string::String;
 use super::choice::restored;
 use super::cluster::{Leader, Memory, settings, timeline};
 use crate::backup::unattended::{Objection, Obstacle, Request, check_recovery, choose};
-use crate::backup::{Notice, Owner, Wanted};
+use crate::backup::{Cause, Notice, Origin, Owner, Wanted};
 
 const NEWEST: Request = Request { wanted: Wanted::Newest, timeline: None, given_up: None };
 
@@ -69,6 +69,21 @@ fn copy_writes_nothing_to_the_timeline_of_its_original() {
         assert_eq!(bucket.names(), before);
         assert!(copy.notices.iter().any(|notice| matches!(notice, Notice::Branch(_))));
     }
+}
+
+#[test]
+fn copy_is_restored_only_by_name_also_if_its_original_is_gone() {
+    let (bucket, [other_owner, _]) = (Memory::default(), other_owners());
+    let origin = Origin::branch(Cause::Copy, 1, 10, bucket.now_ms(), 2);
+    bucket.run(&mut [&mut owned(Leader::branch(2, origin), other_owner.clone())], 10, true);
+    let inventory = bucket.inventory();
+    let ask = |request, owner| choose(request, &inventory, &inventory, &owner).ok();
+    assert_eq!(ask(NEWEST, production()), None);
+    assert_eq!(
+        ask(Request { timeline: Some(timeline(2)), ..NEWEST }, production()),
+        Some(timeline(2))
+    );
+    assert_eq!(ask(NEWEST, other_owner), Some(timeline(2)));
 }
 
 #[test]

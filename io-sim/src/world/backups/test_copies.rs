@@ -49,7 +49,9 @@ impl Backups {
             copy.put(format!("test {tick}"));
             copy.pass(&self.objects, TICK_MS);
         }
-        self.test_copies.push(Timeline { id: copy.view?.facts().timeline, ..original });
+        // A newcomer that does not list itself yet begins no timeline, and writes nothing.
+        let own = Timeline { id: copy.view?.facts().timeline, ..original };
+        self.test_copies.extend((own != original).then_some(own));
         Some(())
     }
 

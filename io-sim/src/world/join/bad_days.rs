@@ -12,6 +12,7 @@ use crate::world::exchanges::{Exchange, Truth};
 use crate::world::factory::Factory;
 use crate::world::observe::{Observer, Verdict};
 use crate::world::plan::{Fault, Setup};
+use crate::world::strays::Stray;
 use crate::world::table::Content;
 
 /// A restore that a process has begun.
@@ -36,7 +37,9 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Reads the backup, while the machine goes on asking and answering.
     pub(in crate::world) fn stage_restore(&mut self, node: usize, decision: Decision) {
         let (now, run) = (self.now(), self.nodes[node].host.run);
-        let has_keys = self.has_begun && self.backups.is_on();
+        // The machines of a second cluster have another bucket.
+        let is_own = self.nodes[node].host.stray != Some(Stray::Successor);
+        let has_keys = self.has_begun && self.backups.is_on() && is_own;
         let store = has_keys.then(|| self.read_backup(node, &decision)).transpose();
         let (Some((rest, chance)), Some(join)) = (self.restore_from(), &mut self.join) else {
             let what = "a machine restores without --restore-from";

@@ -63,6 +63,10 @@ pub(super) fn value(machines: &Machines, at: usize) -> String {
 /// Changes the key, and waits until the backup can restore that. Returns the revision.
 pub(super) fn put(machines: &Machines, backup: &Path, value: &str) -> i64 {
     wait_for("a base", || machines.cluster.members.iter().any(|it| it.log().contains(NEW_BASE)));
+    put_after_base(machines, backup, value)
+}
+
+pub(super) fn put_after_base(machines: &Machines, backup: &Path, value: &str) -> i64 {
     let api = Api::new(machines.secret.port(&machines[0]));
     let revision = wait_for_some("a put", || api.put("key", value.into()).ok());
     wait_for_revision(backup, revision);

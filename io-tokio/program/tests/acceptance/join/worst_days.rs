@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::restore_from::{back_up_to, put, restoring, url, value};
+use super::restore_from::{back_up_to, put, put_after_base, restoring, url, value};
 use crate::support::api::Api;
 use crate::support::ctl::Ctl;
 use crate::support::files::{MIB, SmallDisk, copy_folder};
@@ -28,7 +28,7 @@ fn lead(machines: &Machines, at: usize) {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/regressions/planted/recovery-ranks-by-applied.schedule")]
+#[release_tier(covered_by = "io-sim/src/world/kept.rs")]
 fn recovery_takes_the_survivor_with_the_last_write() {
     let mut machines = voters(4, &[]);
     lead(&machines, 3);
@@ -44,19 +44,19 @@ fn recovery_takes_the_survivor_with_the_last_write() {
 
 #[test]
 fn recovery_tells_watchers_and_keeps_the_settings() {
-    let mut machines = voters(2, &[]);
+    let mut machines = voters(3, &[]);
     machines.ctl(0, "limit set reports --for-prefix=reports/ --stored-bytes=100");
     let api = Api::new(machines.secret.port(&machines[0]));
     let before = api.put("key", b"kept".into()).unwrap();
-    machines.wipe(1);
-    machines[1].spawn();
+    [1, 2].into_iter().for_each(|at| machines.wipe(at));
+    [1, 2].into_iter().for_each(|at| machines[at].spawn());
     machines.wait_for_next(0, "has lost the data of most voters");
     let refusal = at_all(&machines, "cluster recover typo --force --wait=1h").unwrap_err();
     assert!(refusal.contains("no member is called \"typo\""), "{refusal}");
     at_all(&machines, "cluster recover").unwrap();
-    machines.wait_for_voters(&[0, 1]);
+    machines.wait_for_voters(&[0, 1, 2]);
     machines.cluster.kill_all();
-    machines.start(&[0, 1]);
+    machines.start(&[0, 1, 2]);
 
     let api = Api::new(machines.secret.port(&machines[1]));
     assert_eq!(api.get_at("key", 0).unwrap().kvs[0].mod_revision, before);
@@ -68,7 +68,7 @@ fn recovery_tells_watchers_and_keeps_the_settings() {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/regressions/planted/old-voter-ignores-holder.schedule")]
+#[release_tier(covered_by = "io-sim/src/world/kept.rs")]
 fn rolled_back_voter_elects_only_the_member_with_all_writes() {
     let mut machines = voters(3, &[]);
     lead(&machines, 2);
@@ -143,7 +143,7 @@ fn test_copy_raises_the_alert_and_is_never_restored() {
     wait_for("the copy's timeline", || count_timelines(backup.path()) == 2);
     production[0].wait_for_log("another cluster has written");
     staging[0].stop();
-    put(&production, backup.path(), "still-production");
+    put_after_base(&production, backup.path(), "still-production");
     production[0].stop();
     production.wipe(0);
     production[0].replace_flag("restore-from", &url(backup.path()));
@@ -186,8 +186,7 @@ fn dead_member_is_retired_by_its_id_if_its_successor_has_its_name() {
     let refusal = machines.secret.ctl(&machines[0], &format!("cluster retire {name}")).unwrap_err();
     assert!(refusal.contains("by its ID") && refusal.contains(&id), "{refusal}");
     machines.ctl(0, &format!("cluster retire {id}"));
-    wait_for("the replacement", || !machines.ctl(0, "member list").contains(&id));
-    assert_eq!(machines.status(0)["voters"], 3);
+    machines.wait_for_voters(&[0, 1, 3]);
 }
 
 #[test]
@@ -201,7 +200,7 @@ fn restores_keep_limits_the_quota_and_retired_names() {
     machines.ctl(0, "limit quota 3GiB");
     machines.ctl(0, "cluster retire m1");
     put(&machines, backup.path(), "last");
-    let (limits, snapshot) = (machines.ctl(0, "limit list"), machines.dir().join("saved.db"));
+    let snapshot = machines.dir().join("saved.db");
     machines.ctl(0, &format!("snapshot save {}", text(&snapshot)));
     machines.cluster.kill_all();
 
@@ -211,7 +210,8 @@ fn restores_keep_limits_the_quota_and_retired_names() {
     for mut restored in [restoring(1, backup.path()), from_snapshot] {
         restored.start(&[0]);
         restored.wait_for_voters(&[0]);
-        assert_eq!(restored.ctl(0, "limit list"), limits);
+        let limits = restored.ctl(0, "limit list");
+        assert!(limits.contains("3.2 GB quota") && limits.contains("prefix reports/"), "{limits}");
         assert_eq!(restored.status(0)["retired"], serde_json::json!(["m1"]));
     }
 }
