@@ -37,7 +37,9 @@ const ENTRIES_AT_ONCE: usize = 1_000;
 pub enum Revisions {
     /// Beyond all that its cluster can have served. Older ones count as compacted.
     Raised,
-    /// The same, if it removes another member. So a flag that stays by mistake drops no history.
+    /// The same, and at least this one, which is beyond all that its backup shows.
+    RaisedTo(i64),
+    /// Like `Raised`, if it removes another member. So a flag that stays by mistake drops no history.
     RaisedUnlessAlone,
     /// Its own.
     Kept,
@@ -126,10 +128,12 @@ impl Replay {
         let others = facts.members.iter().filter(|member| member.id != own.id);
         let removed: Vec<pb::Member> = others.cloned().collect();
         let own_revision = self.view.kv().revision().get();
+        let raised = revision_after_loss(own_revision, self.origin, now_ms);
         let revision = match revisions {
             Revisions::Kept => own_revision,
             Revisions::RaisedUnlessAlone if removed.is_empty() => own_revision,
-            _ => revision_after_loss(own_revision, self.origin, now_ms),
+            Revisions::RaisedTo(least) => raised.max(least),
+            Revisions::Raised | Revisions::RaisedUnlessAlone => raised,
         };
         let origin = Origin {
             first_revision: revision,

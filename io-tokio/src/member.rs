@@ -85,8 +85,8 @@ pub(crate) struct Opening {
     pub(crate) segment_bytes: Option<u64>,
     /// See [`Config::stands_first`].
     pub(crate) stands_first: bool,
-    /// Whether `cluster recover` has asked for this run, rather than `--force-new-cluster`.
-    pub(crate) is_recovered_by_call: bool,
+    /// The revisions of this run, if `cluster recover` has asked for it.
+    pub(crate) recovery: Option<Revisions>,
     /// Connects the backup's thread with its gRPC service.
     pub(crate) backup_control: backup::Control,
     /// Connects the member with the pages that answer before it serves.

@@ -178,6 +178,9 @@ impl Autopilot {
             self.note_caller(now, asker);
         } else if role.leader == Some(from) && !is_other {
             self.status = asker.status.clone().map(|status| (status, now));
+        } else if role.leader.is_none() && asker.is_peer(&self.facts) {
+            // It may have joined after this member's last entry, so a recovery must compare it.
+            self.ask_back(now, asker);
         }
         Profile { removed: if is_removed { asker.member } else { 0 }, ..self.profile(now) }
     }
@@ -297,7 +300,11 @@ impl Autopilot {
         if !asker.is_open && self.facts.roster.is_retired(&asker.name) {
             return;
         }
-        // The leader asks a listed member anyway.
+        self.ask_back(now, asker);
+    }
+
+    fn ask_back(&mut self, now: Time, asker: &Profile) {
+        // A listed member is asked anyway.
         if asker.is_open && self.urls_of(asker.member).contains(&asker.url) {
             return;
         }

@@ -136,7 +136,8 @@ pub enum Notice {
         /// Its timeline.
         timeline: Timeline,
     },
-    /// The cluster was restored in this one's place. Nothing is uploaded, and the member must stop.
+    /// A restored or recovered cluster has this one's place. Nothing is uploaded, and the member
+    /// must stop.
     Superseded(Successor),
 }
 

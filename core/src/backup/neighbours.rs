@@ -16,16 +16,18 @@ use crate::schema::origin::Cause;
 const KNOWN_MAX: usize = 256;
 const NEW_MAX: usize = 8;
 
-/// A timeline that was restored from this leader's, on its own machines, while it did not run.
+/// A timeline that has continued this leader's, on its own machines, while it did not run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Successor {
     /// This leader's timeline.
     pub replaced: Timeline,
-    /// The restored one.
+    /// The later one.
     pub timeline: Timeline,
     /// The last revision of that.
     pub revision: i64,
+    /// Whether that began with a recovery, rather than a restore.
+    pub is_recovered: bool,
 }
 
 /// The knowledge that one search leaves to the next. All times are those of the bucket.
@@ -64,10 +66,16 @@ impl Neighbours {
             self.written = Some(other);
             let Some(heartbeat) = Heartbeat::read(bucket, name)? else { continue };
             let origin = heartbeat.origin;
-            let is_restored = origin.cause() == Cause::Restore && origin.parent == own.id;
-            if is_restored && heartbeat.owner.is_same(owner) {
+            let is_recovered = origin.cause() == Cause::Recovery;
+            let continues =
+                (is_recovered || origin.cause() == Cause::Restore) && origin.parent == own.id;
+            // A copy in an isolated network may have the same owner, but the cluster outlives its
+            // beginning.
+            let had_ended = own_ms.is_some_and(|own_ms| own_ms <= origin.time_ms);
+            if continues && had_ended && heartbeat.owner.is_same(owner) {
                 let revision = heartbeat.last.revision;
-                self.successor = Some(Successor { replaced: own, timeline: other, revision });
+                self.successor =
+                    Some(Successor { replaced: own, timeline: other, revision, is_recovered });
             }
         }
         Ok(())

@@ -332,6 +332,7 @@ impl Periods {
     /// Returns whether this leader must give way to a successor.
     fn follow_neighbours(&mut self, now: Time, mut found: Neighbours, flags: RestoreFlags) -> bool {
         let is_unwanted = |successor: &Successor| match flags {
+            _ if successor.is_recovered => true,
             RestoreFlags::Absent => false,
             RestoreFlags::Present { given_up } => given_up != Some(successor.timeline.id),
         };

@@ -190,16 +190,27 @@ pub fn check_recovery(
     Ok(())
 }
 
-/// The advice of a member whose data has come back after `--restore-from` had replaced it.
+/// The advice of a member whose data has come back after a restore or a recovery had replaced it.
 pub(crate) fn explain_successor(successor: Successor) -> String {
-    let Successor { replaced, timeline, revision } = successor;
+    let Successor { replaced, timeline, revision, is_recovered } = successor;
+    let (what, give_up) = match is_recovered {
+        true => (
+            "were recovered from one member while this data was away",
+            "run `quorate utl recover` here, and empty the other machines".into(),
+        ),
+        false => (
+            "have restored the backup while this data was away, as if a volume was not mounted",
+            format!(
+                "set --restore-timeline {replaced}:{:016x} on all machines, and restart the \
+                 clients that watch",
+                timeline.id
+            ),
+        ),
+    };
     format!(
-        "these machines have restored the backup while this data was away, as if a volume was not \
-         mounted, and have gone on in timeline {timeline} up to revision {revision}. This member \
-         serves no more, and keeps its data. To keep those writes, move the data directories away \
-         on all machines, and start them again. To give them up, set --restore-timeline \
-         {replaced}:{:016x} on all machines, and restart the clients that watch",
-        timeline.id
+        "these machines {what}, and have gone on in timeline {timeline} up to revision {revision}. \
+         This member serves no more, and keeps its data. To keep those writes, move the old data \
+         directories away, and start all machines again. To give them up, {give_up}"
     )
 }
 
@@ -214,8 +225,12 @@ fn beginning(contents: &Contents) -> (i64, u64) {
 /// The ends of the timelines in `destination` whose cluster a restore of `chosen` replaces. If they
 /// move within [`SILENCE_MS`], that cluster runs elsewhere. No two clocks are compared.
 pub fn replaced_ends(request: Request, chosen: Timeline, destination: &Inventory) -> Vec<Point> {
-    let is_replaced = |id: u64| id == chosen.id || Some(id) == request.given_up;
-    let replaced = destination.timelines.iter().filter(|(timeline, _)| is_replaced(timeline.id));
+    let original = destination.timelines.get(&chosen);
+    // A copy may go on. The cluster itself cannot have moved there, says the operator.
+    let is_copy = |other: &Contents| original.is_some_and(|it| other.is_foreign_to(it));
+    let replaced = destination.timelines.iter().filter(|(timeline, contents)| {
+        timeline.id == chosen.id || Some(timeline.id) == request.given_up && !is_copy(contents)
+    });
     replaced.map(|(_, contents)| contents.last()).collect()
 }
 

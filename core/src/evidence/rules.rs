@@ -77,7 +77,7 @@ pub(crate) const fn decide(stance: Stance, relation: Relation, claim: Claim) -> 
         (OnlyVoter { has_stood: false }, Forked | Behind,           _       ) => Stop,
         (OnlyVoter { has_stood: true },  Forked | Behind,           _       ) => KeepApart,
 
-        (Member,                         Behind,                    _       ) => RequireCommitted,
+        (Founded | Member,               Behind,                    _       ) => RequireCommitted,
         (Member,                         Shorter,                   _       ) => PreferLonger,
         _                                                                     => GoOn,
     }

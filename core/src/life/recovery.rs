@@ -17,6 +17,7 @@ pub use crate::autopilot::Force;
 use crate::backup::unattended::{self, Objection};
 use crate::backup::{Inventory, Owner};
 use crate::ids::MemberId;
+use crate::recovery::Revisions;
 use crate::time::{Duration, Time};
 
 /// Time for which a promise holds. The recovered member has started again by then.
@@ -27,6 +28,7 @@ const PROMISE_TIME: Duration = Duration::from_secs(120);
 pub struct Attempt {
     force: Force,
     is_backup_unchecked: bool,
+    revisions: Revisions,
     /// The peer URLs that are still to be asked, with `None` for this member's own promise.
     unasked: Option<VecDeque<Option<String>>>,
 }
@@ -40,7 +42,7 @@ pub enum Step {
     /// and its silence does not.
     AskPromise(String),
     /// Stop the member, add the entries of a recovery, and start it again.
-    Accept,
+    Accept(Revisions),
 }
 
 /// The reason why a member is not recovered, with its remedy.
@@ -57,7 +59,7 @@ pub enum Refusal {
 impl Attempt {
     /// Begins at a member that `has_backup` if it has `--backup-url`.
     pub fn new(force: Force, has_backup: bool) -> Self {
-        Self { force, is_backup_unchecked: has_backup && force == Force::No, unasked: None }
+        Self { force, is_backup_unchecked: has_backup, revisions: Revisions::Raised, unasked: None }
     }
 
     /// Returns the next step.
@@ -77,10 +79,11 @@ impl Attempt {
                 None => life.promise_recovery(now, life.member()).map_err(Refusal::Final)?,
             }
         }
-        Ok(Step::Accept)
+        Ok(Step::Accept(self.revisions))
     }
 
-    /// Compares the backup with a member that has this timeline, revision and owner.
+    /// Compares the backup with a member that has this timeline, revision and owner, at this time
+    /// of day. A forced attempt only learns from it which revisions were used.
     ///
     /// # Errors
     /// A restore may keep more writes.
@@ -89,7 +92,16 @@ impl Attempt {
         listed: Result<&Inventory, &str>,
         (timeline, revision): (u64, i64),
         owner: &Owner,
+        now_ms: u64,
     ) -> Result<(), Refusal> {
+        self.is_backup_unchecked = false;
+        // This member may be older than a recovery or a restore that has raised the revision.
+        if let Ok(backup) = listed {
+            self.revisions = Revisions::RaisedTo(backup.raised_revision(now_ms, false));
+        }
+        if self.force != Force::No {
+            return Ok(());
+        }
         let backup = listed.map_err(|why| {
             let text = format!("the backup may be newer, and cannot be read: {why}");
             Refusal::Final(format!("{text}. To go on, add --force"))
@@ -99,9 +111,7 @@ impl Attempt {
                 Objection::Newer(why) => Refusal::BackupIsNewer(why),
                 Objection::Unclear(why) => Refusal::Final(why),
             }
-        })?;
-        self.is_backup_unchecked = false;
-        Ok(())
+        })
     }
 }
 

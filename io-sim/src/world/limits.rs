@@ -22,8 +22,18 @@ use super::strays::Stray;
 /// The oracles that demand progress, which needs a majority.
 const NEED_MAJORITY: [&str; 5] = ["join", "leader", "liveness", "served", "settled"];
 /// The oracles that take all members for those of one history.
-const NEED_ONE_HISTORY: [&str; 8] =
-    ["agreement", "durability", "history", "join", "linear", "membership", "raft", "restore"];
+const NEED_ONE_HISTORY: [&str; 10] = [
+    "admin",
+    "agreement",
+    "durability",
+    "facts",
+    "history",
+    "join",
+    "linear",
+    "membership",
+    "raft",
+    "restore",
+];
 
 /// A row of the manual's table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -43,7 +43,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         let has_data = |node: &usize| self.is_inside(*node) && self.nodes[*node].is_member();
         let mut survivors: Vec<usize> = (0..self.nodes.len()).filter(has_data).collect();
         survivors.sort_by_key(|node| Reverse(self.commits.last_held(&self.nodes[*node])));
-        let Some(survivor) = survivors.into_iter().find(|node| self.recover(*node).is_ok()) else {
+        let Some(survivor) =
+            survivors.into_iter().find(|node| self.recover(*node, Revisions::Raised).is_ok())
+        else {
             self.count_fired("no-data-left");
             self.phase = Phase::Done;
             return;
@@ -60,19 +62,19 @@ impl<F: Factory, O: Observer> World<F, O> {
         let mut accepted = Vec::new();
         for node in 0..self.nodes.len() {
             let may_answer = self.is_inside(node) && self.resumes_at(node).is_none();
-            if may_answer && self.nodes[node].serves_clients() && self.ask_recovery(node, force) {
-                accepted.push(node);
+            if may_answer && self.nodes[node].serves_clients() {
+                accepted.extend(self.ask_recovery(node, force).map(|revisions| (node, revisions)));
             }
         }
-        let Some(&node) = accepted.first() else { return false };
+        let Some(&(node, revisions)) = accepted.first() else { return false };
         let id = self.nodes[node].id();
-        if let Some(other) = accepted.iter().find(|other| self.dials(node, **other)) {
+        if let Some((other, _)) = accepted.iter().find(|(other, _)| self.dials(node, *other)) {
             let what = format!("members {id} and {} are both recovered", self.nodes[*other].id());
             self.object(Verdict::Correctness, ORACLE, what);
         }
         self.check_survivor(node);
         self.stop(node, Stop::Crash, true);
-        match self.recover(node) {
+        match self.recover(node, revisions) {
             Ok(()) if force == Force::No => self.count_fired("recovered"),
             Ok(()) => self.count_fired("recovered-by-force"),
             // The server ends with this error, and its supervisor starts it again.
@@ -84,19 +86,19 @@ impl<F: Factory, O: Observer> World<F, O> {
         true
     }
 
-    /// Runs a member's attempt, as its server does. Returns whether it accepts the recovery.
-    fn ask_recovery(&mut self, node: usize, force: Force) -> bool {
+    /// Runs a member's attempt, as its server does. `None` if it refuses.
+    fn ask_recovery(&mut self, node: usize, force: Force) -> Option<Revisions> {
         let mut attempt = Attempt::new(force, self.backups.is_on());
         let now = self.nodes[node].clock.local(self.now());
         loop {
             let goes_on = match self.life_of(node).map(|life| attempt.advance(life, now)) {
-                Some(Ok(Step::Accept)) => return true,
+                Some(Ok(Step::Accept(revisions))) => return Some(revisions),
                 Some(Ok(Step::ListBackup)) => self.compare_with_backup(node, &mut attempt),
                 Some(Ok(Step::AskPromise(url))) => self.ask_promise(node, &url),
                 Some(Err(_)) | None => false,
             };
             if !goes_on {
-                return false;
+                return None;
             }
         }
     }
@@ -119,11 +121,13 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Some(view) = self.nodes[node].view.clone() else { return false };
         let (own, owner) =
             ((view.facts().timeline, view.kv().revision().get()), self.owner_of(node));
+        let now_ms = self.backups.time_of_day_ms(self.now(), node);
         let Ok(mut inventory) = self.backups.inventory() else { return false };
-        let verdict = attempt.check_backup(Ok(&inventory), own, &owner);
+        let verdict = attempt.check_backup(Ok(&inventory), own, &owner, now_ms);
         let Err(Refusal::BackupIsNewer(advice)) = verdict else { return verdict.is_ok() };
         inventory.timelines.retain(|timeline, _| !self.backups.is_of_test_copy(*timeline));
-        let without_copy = Attempt::new(Force::No, true).check_backup(Ok(&inventory), own, &owner);
+        let without_copy =
+            Attempt::new(Force::No, true).check_backup(Ok(&inventory), own, &owner, now_ms);
         if !matches!(without_copy, Err(Refusal::BackupIsNewer(_))) {
             let id = self.nodes[node].id();
             let what = format!("member {id} advises to give its data up for a test copy: {advice}");
@@ -133,7 +137,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Adds the entries of a recovery to the log of a member that is down, and starts it.
-    fn recover(&mut self, node: usize) -> Result<(), String> {
+    fn recover(&mut self, node: usize, revisions: Revisions) -> Result<(), String> {
         let now_ms = self.backups.time_of_day_ms(self.now(), node);
         let member = &mut self.nodes[node];
         if member.disk.store.lacks_rows() || member.restored_at.is_some() {
@@ -146,7 +150,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             return Err("it has no usable data".into());
         }
         let additions =
-            replay.plan_recovery(log.hard_state, Revisions::Raised, now_ms, member.rng.bits())?;
+            replay.plan_recovery(log.hard_state, revisions, now_ms, member.rng.bits())?;
         // After a limit, two histories may have entries of equal index and term.
         let has_one_history = self.crossed.is_none();
         let held =

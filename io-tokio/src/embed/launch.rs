@@ -71,12 +71,12 @@ impl Launch {
         let mut end = run.run_member(&keyrings, status);
         let is_stopped = || self.opening.stop.borrow().is_some();
         loop {
-            let must_recover = run.opening.progress.recovery.accepted.initialized();
+            let recovery = run.opening.progress.recovery.accepted.get().copied();
             run = match end {
                 Ok(Stopped::Removed) if self.settings.has_join() => self.next_run(false),
-                Ok(Stopped::Requested) if must_recover && !is_stopped() => {
+                Ok(Stopped::Requested) if recovery.is_some() && !is_stopped() => {
                     let mut recovered = self.next_run(true);
-                    recovered.opening.is_recovered_by_call = true;
+                    recovered.opening.recovery = recovery;
                     recovered
                 }
                 Ok(stopped) if stopped.is_readable_again() => self.next_run(false),

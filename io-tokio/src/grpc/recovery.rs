@@ -9,6 +9,7 @@ use quorate_core::backup::Inventory;
 use quorate_core::error::Refusal;
 use quorate_core::ids::MemberId;
 use quorate_core::life::recovery::{self, Attempt, Force, Step};
+use quorate_core::recovery::Revisions;
 use quorate_proto::etcdserverpb::QuorateClusterStatus;
 use tokio::sync::SetOnce;
 use tonic::{Request, Response, Status};
@@ -17,7 +18,7 @@ use super::audit::record;
 use super::{Answer, ServiceContext};
 use crate::address::Url;
 use crate::background;
-use crate::backup::{Addresses, BackupSettings};
+use crate::backup::{Addresses, BackupSettings, now_ms};
 use crate::client::cluster_page;
 use crate::status::status;
 use crate::transport::Dialer;
@@ -32,7 +33,7 @@ const LIST_MAX: Duration = Duration::from_secs(20);
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     /// Set when this member must stop for it.
-    pub(crate) accepted: SetOnce<()>,
+    pub(crate) accepted: SetOnce<Revisions>,
 }
 
 fn refuse(refusal: recovery::Refusal) -> Status {
@@ -76,18 +77,18 @@ impl ServiceContext {
             self.check_call(&request, AuthStore::check_root).await?;
             let (life, dialer) = self.life_and_dialer()?;
             let mut attempt = Attempt::new(force, backup.is_some());
-            loop {
+            let revisions = loop {
                 match life.with(|life, now| attempt.advance(life, now)).map_err(refuse)? {
                     Step::ListBackup => {
                         let backup = backup.expect("only a member with a backup lists it");
                         self.compare_with(&mut attempt, backup, dialer).await?;
                     }
                     Step::AskPromise(url) => self.ask_promise(&url, dialer).await?,
-                    Step::Accept => break,
+                    Step::Accept(revisions) => break revisions,
                 }
-            }
+            };
             // An error means that another command has asked for the same.
-            let _ = recovery.accepted.set(());
+            let _ = recovery.accepted.set(revisions);
             self.cluster_status().map(Response::new)
         };
         record(audited, recovering).await
@@ -104,7 +105,9 @@ impl ServiceContext {
             self.core.view().await.map_err(|_| Status::aborted("this member has stopped"))?;
         let own = (view.facts().timeline, view.kv().revision().get());
         let owner = addresses.owner(dialer, Some(view.facts()));
-        attempt.check_backup(listed.as_ref().map_err(String::as_str), own, &owner).map_err(refuse)
+        attempt
+            .check_backup(listed.as_ref().map_err(String::as_str), own, &owner, now_ms())
+            .map_err(refuse)
     }
 
     async fn ask_promise(&self, url: &str, dialer: &Dialer) -> Result<(), Status> {

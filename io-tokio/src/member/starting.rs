@@ -105,10 +105,7 @@ impl Starting<'_> {
         config.newcomers_need_snapshot = is_adopted(found.snapshot.as_ref()).map_err(fault)?;
         let mut log = load_log(&config, &found).map_err(fault)?;
         if settings.is_forced_alone && !is_blank(&log) {
-            let revisions = match opening.is_recovered_by_call {
-                true => Revisions::Raised,
-                false => Revisions::RaisedUnlessAlone,
-            };
+            let revisions = opening.recovery.unwrap_or(Revisions::RaisedUnlessAlone);
             force_alone(&config, &mut found, &mut log, revisions)?;
         }
         Ok(Loaded { config, known, clock, found, state, recorder, log })

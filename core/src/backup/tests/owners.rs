@@ -4,7 +4,9 @@ use alloc::string::String;
 
 use super::choice::restored;
 use super::cluster::{Leader, Memory, settings, timeline};
-use crate::backup::unattended::{Objection, Obstacle, Request, check_recovery, choose};
+use crate::backup::unattended::{
+    Objection, Obstacle, Request, check_recovery, choose, replaced_ends,
+};
 use crate::backup::{Cause, Notice, Origin, Owner, Wanted};
 
 const NEWEST: Request = Request { wanted: Wanted::Newest, timeline: None, given_up: None };
@@ -44,6 +46,8 @@ fn other_owner_is_ignored_if_the_cluster_has_gone_on_and_is_asked_about_otherwis
         let recover = || check_recovery(&bucket.inventory(), 1, 10, &production());
         assert_eq!(ask(), Err(Obstacle::OtherOwner { chosen: timeline(1), later: timeline(2) }));
         assert!(matches!(recover(), Err(Objection::Unclear(_))), "{:?}", recover());
+        let giving_up = Request { given_up: Some(2), ..NEWEST };
+        assert_eq!(replaced_ends(giving_up, timeline(1), &bucket.inventory()).len(), 1);
         bucket.run(&mut [&mut leader], 5, false);
         assert_eq!((ask(), recover()), (Ok(timeline(1)), Ok(())));
     }
@@ -119,5 +123,20 @@ fn data_that_returns_gives_way_only_to_a_restore_that_nobody_has_given_up() {
         bucket.run(&mut [&mut returned], 5, true);
         let is_superseded = returned.notices.iter().any(|it| matches!(it, Notice::Superseded(_)));
         assert_eq!(is_superseded, gives_way, "{given_up:?}");
+    }
+}
+
+#[test]
+fn data_that_returns_gives_way_to_a_recovery_unless_it_has_gone_on_beside_that() {
+    for has_gone_on in [false, true] {
+        let (bucket, mut leader) = after_ten_writes();
+        let origin = Origin::branch(Cause::Recovery, 1, 10, bucket.now_ms(), 2);
+        let mut recovered = owned(Leader::branch(2, origin), production());
+        bucket.run(&mut [&mut leader], if has_gone_on { 5 } else { 0 }, true);
+        bucket.run(&mut [&mut recovered], 10, true);
+        let mut returned = owned(leader.next(settings(3_600)), production());
+        bucket.run(&mut [&mut returned], 5, true);
+        let is_superseded = returned.notices.iter().any(|it| matches!(it, Notice::Superseded(_)));
+        assert_eq!(is_superseded, !has_gone_on);
     }
 }

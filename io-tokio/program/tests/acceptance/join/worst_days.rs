@@ -175,7 +175,7 @@ fn volume_that_is_mounted_after_a_restore_stops_its_member() {
 }
 
 #[test]
-fn dead_member_is_retired_by_its_id_if_its_successor_has_its_name() {
+fn namesake_is_retired_by_its_id_and_never_recovered() {
     let mut machines = Machines::new(3, 4, &["--replace-after=1h"]);
     machines.start(&[0, 1, 2]);
     machines.wait_for_voters(&[0, 1, 2]);
@@ -187,6 +187,14 @@ fn dead_member_is_retired_by_its_id_if_its_successor_has_its_name() {
     assert!(refusal.contains("by its ID") && refusal.contains(&id), "{refusal}");
     machines.ctl(0, &format!("cluster retire {id}"));
     machines.wait_for_voters(&[0, 1, 3]);
+
+    // The retired member has never heard of its successor, which is the only one with this write.
+    machines.ctl(3, "put key kept");
+    [0, 1].into_iter().for_each(|at| machines.wipe(at));
+    (0..3).for_each(|at| machines[at].spawn());
+    at_all(&machines, &format!("cluster recover {id} --wait=2s")).unwrap_err();
+    at_all(&machines, "cluster recover").unwrap();
+    assert_eq!(value(&machines, 3), "kept");
 }
 
 #[test]
@@ -224,4 +232,24 @@ fn status_says_when_full_disks_refuse_writes() {
     disk.fill_until(20 * MIB);
     machines.wait_for_next(0, "refuses writes that need space, because the disks of m0");
     assert!(machines.secret.ctl(&machines[0], "put key value").is_err());
+}
+
+#[test]
+#[release_tier(covered_by = "io-sim/src/world/kept.rs")]
+fn old_disk_is_recovered_beyond_the_revisions_of_earlier_recoveries() {
+    let (backup, mut machines) = (tempfile::tempdir().unwrap(), Machines::new(3, 3, &[]));
+    back_up_to(&mut machines, backup.path());
+    machines.start(&[0, 1, 2]);
+    machines.wait_for_voters(&[0, 1, 2]);
+    put(&machines, backup.path(), "old");
+    machines.cluster.kill_all();
+    for _ in 0..2 {
+        Tool::of_server().run(&["recover", text(&machines[0].data_dir)]);
+    }
+    machines.start(&[0]);
+    let served = put(&machines, backup.path(), "lost");
+    machines.wipe(0);
+    machines[1].spawn();
+    machines.ctl(1, "cluster recover --force");
+    assert!(put(&machines, backup.path(), "new") > served);
 }

@@ -131,10 +131,15 @@ fn choose<'a>(args: &Arguments, views: &'a Views) -> Result<&'a View, Obstacle> 
     if has_leader(best) {
         return Err(passing("a member names a leader, but its /readyz does not confirm that"));
     }
-    match args.names.first() {
-        Some(word) => find_named(word, views),
-        None => find_newest(best, views).map_err(Obstacle::Passing),
+    let Some(word) = args.names.first() else {
+        return find_newest(best, views).map_err(Obstacle::Passing);
+    };
+    let named = find_named(word, views)?;
+    // The member itself cannot compare its data with that of a machine which it does not reach.
+    if !args.force {
+        agree_on_newest(views).map_err(Obstacle::Passing)?;
     }
+    Ok(named)
 }
 
 fn find_named<'a>(word: &str, views: &'a Views) -> Result<&'a View, Obstacle> {
@@ -159,27 +164,38 @@ fn find_named<'a>(word: &str, views: &'a Views) -> Result<&'a View, Obstacle> {
     }
 }
 
-fn find_newest<'a>(best: &QuorateClusterStatus, views: &'a Views) -> Result<&'a View, String> {
+/// Whether that is the member which this status takes for the newest.
+fn is_newest(status: &QuorateClusterStatus, name: &str, id: u64) -> bool {
+    // An earlier release tells only names.
+    name == status.newest_name && (id == status.newest_id || id == 0 || status.newest_id == 0)
+}
+
+/// A status that names the newest member, if all that name one agree.
+fn agree_on_newest(views: &Views) -> Result<Option<&QuorateClusterStatus>, String> {
     let statuses = views.answered.iter().map(|view| &view.status);
     let mut choices = statuses.filter(|status| !status.newest_name.is_empty());
-    // An earlier release tells only names, and compares only the applied entries.
-    let first = choices.clone().max_by_key(|status| status.newest_id != 0);
-    let first =
-        first.ok_or_else(|| format!("no member with data answers. The cluster {}", best.next))?;
-    let is_chosen = |name: &String, id: u64| {
-        *name == first.newest_name && (id == first.newest_id || id == 0 || first.newest_id == 0)
+    let Some(first) = choices.clone().max_by_key(|status| status.newest_id != 0) else {
+        return Ok(None);
     };
-    if let Some(other) = choices.find(|other| !is_chosen(&other.newest_name, other.newest_id)) {
-        return Err(format!(
-            "the machines disagree whether {} or {} has the newest data; let them reach each \
-             other, or name one",
-            first.newest_name, other.newest_name
-        ));
-    }
-    let members = views.answered.iter().filter(|view| view.status.voters > 0);
-    let mut found =
-        members.filter(|view| is_chosen(&view.status.leaderless_name, view.status.leaderless_id));
-    found.next().ok_or_else(|| missing_endpoint(&first.newest_name))
+    let Some(other) = choices.find(|it| !is_newest(first, &it.newest_name, it.newest_id)) else {
+        return Ok(Some(first));
+    };
+    let [first, other] =
+        [first, other].map(|it| format!("{} ({:x})", it.newest_name, it.newest_id));
+    Err(format!(
+        "the machines disagree whether {first} or {other} has the newest data. Let them reach each \
+         other. Or compare them with `quorate utl recover --dry-run`, name one, and add --force"
+    ))
+}
+
+fn find_newest<'a>(best: &QuorateClusterStatus, views: &'a Views) -> Result<&'a View, String> {
+    let choice = agree_on_newest(views)?
+        .ok_or_else(|| format!("no member with data answers. The cluster {}", best.next))?;
+    let is_chosen = |view: &&View| {
+        let QuorateClusterStatus { voters, leaderless_name, leaderless_id, .. } = &view.status;
+        *voters > 0 && is_newest(choice, leaderless_name, *leaderless_id)
+    };
+    views.answered.iter().find(is_chosen).ok_or_else(|| missing_endpoint(&choice.newest_name))
 }
 
 fn missing_endpoint(name: &str) -> String {
