@@ -146,6 +146,8 @@ fn choose_unnamed(
     source.choose(wanted).or_else(|unclear| {
         let may_be_own = |contents: &Contents| is_owned(contents) || contents.owner().is_none();
         let own = source.choose_among(wanted, may_be_own).ok();
+        // Its ancestors may have run on other machines.
+        let own = own.map(|own| source.choose_for(own.id, wanted).unwrap_or(own));
         own.filter(|_| source.timelines.values().any(&is_owned)).ok_or(unclear)
     })
 }

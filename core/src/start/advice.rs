@@ -22,9 +22,8 @@ impl Difference<'_> {
     /// Whether the lists of `--initial-cluster` are all that differs.
     fn is_about_names(&self) -> bool {
         let Self { own, peer, .. } = self;
-        !own.origin.differs(peer.origin)
-            && !(own.has_begun && peer.has_begun)
-            && own.log.has_other_founders(&peer.log)
+        let have_begun = own.has_begun && peer.has_begun;
+        !own.origin.differs(peer.origin) && !have_begun && own.log.has_other_founders(&peer.log)
     }
 
     fn old_copy(&self) -> String {

@@ -31,7 +31,7 @@ pub(super) enum Exchange {
     /// Its question, or its profile, arrives at this URL.
     Question(String, Option<Box<Profile>>),
     /// The outcome of that question returns.
-    Answer(Input, Truth),
+    Answer(Input, Box<Truth>),
     /// The machine of this number connects to it.
     Greeting(usize),
     /// This record is on its disk.
@@ -227,7 +227,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         if may_time_out && self.orders[node].rng.below(2) == 0 {
             at = self.orders[node].end_of(at, ANSWER_MAX);
         }
-        self.schedule_exchange(node, at, Exchange::Answer(input, truth));
+        self.schedule_exchange(node, at, Exchange::Answer(input, truth.into()));
     }
 
     fn reply(&mut self, at: usize, asker: &Profile) -> Reply {

@@ -8,7 +8,7 @@ use quorate_core::start::Decision;
 
 use super::ORACLE;
 use crate::world::driver::{Phase, SECOND, World};
-use crate::world::exchanges::{Exchange, Truth};
+use crate::world::exchanges::Exchange;
 use crate::world::factory::Factory;
 use crate::world::observe::{Observer, Verdict};
 use crate::world::plan::{Fault, Setup};
@@ -52,7 +52,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let outcome = if fails { Err(why.into()) } else { Ok(()) };
         let store = store.unwrap_or_default();
         join.machines[node].staging = Some(Staging { run, decision, complete_at, store });
-        let answer = Exchange::Answer(Input::Restored(outcome), Truth::default());
+        let answer = Exchange::Answer(Input::Restored(outcome), Box::default());
         self.schedule_exchange(node, at, answer);
         self.count_fired(if fails { "restore-failed" } else { "restore-staged" });
     }

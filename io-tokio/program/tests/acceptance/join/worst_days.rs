@@ -251,5 +251,6 @@ fn old_disk_is_recovered_beyond_the_revisions_of_earlier_recoveries() {
     machines.wipe(0);
     machines[1].spawn();
     machines.ctl(1, "cluster recover --force");
-    assert!(put(&machines, backup.path(), "new") > served);
+    let api = Api::new(machines.secret.port(&machines[1]));
+    assert!(api.put("key", b"new".into()).unwrap() > served);
 }
