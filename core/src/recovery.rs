@@ -39,7 +39,7 @@ pub enum Revisions {
     Raised,
     /// The same, and at least this one, which is beyond all that its backup shows.
     RaisedTo(i64),
-    /// Like `Raised`, if it removes another member. So a flag that stays by mistake drops no history.
+    /// Like `Raised`, if it removes another member. So a forgotten flag drops no history.
     RaisedUnlessAlone,
     /// Its own.
     Kept,

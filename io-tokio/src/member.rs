@@ -277,7 +277,7 @@ fn force_alone(
     revisions: Revisions,
 ) -> Result<(), String> {
     let stored = (&found.stored, Arc::clone(&found.snapshot));
-    let plan = force_new_cluster::Plan::with_revisions(config, stored, log, revisions)?;
+    let plan = force_new_cluster::Plan::new(config, stored, log, revisions)?;
     warn!(plan = plan.describe(config.member), "forcing a new cluster");
     plan.carry_out(&mut found.log_writer, log).map_err(|fault| fault.what)
 }

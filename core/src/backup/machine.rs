@@ -107,7 +107,7 @@ impl Backup {
     /// Tells whose the backup is. A shell does so before it passes a leadership on.
     #[cfg(any(test, feature = "internal"))]
     pub fn set_owner(&mut self, owner: Owner) {
-        self.periods.iter_mut().for_each(|periods| periods.present.owner.clone_from(&owner));
+        self.periods.iter_mut().for_each(|periods| periods.present.owner.renew(&owner));
         self.owner = owner;
     }
 

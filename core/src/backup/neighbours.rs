@@ -24,7 +24,7 @@ pub struct Successor {
     pub replaced: Timeline,
     /// The later one.
     pub timeline: Timeline,
-    /// The last revision of that.
+    /// The revision at its last heartbeat.
     pub revision: i64,
     /// Whether that began with a recovery, rather than a restore.
     pub is_recovered: bool,
@@ -67,13 +67,14 @@ impl Neighbours {
             let Some(heartbeat) = Heartbeat::read(bucket, name)? else { continue };
             let origin = heartbeat.origin;
             let is_recovered = origin.cause() == Cause::Recovery;
-            let continues =
-                (is_recovered || origin.cause() == Cause::Restore) && origin.parent == own.id;
+            // Further timelines may lie between both, so it need not name this one as its parent.
+            let continues = is_recovered || origin.cause() == Cause::Restore;
             // A copy in an isolated network may have the same owner, but the cluster outlives its
             // beginning.
             let had_ended = own_ms.is_some_and(|own_ms| own_ms <= origin.time_ms);
-            if continues && had_ended && heartbeat.owner.is_same(owner) {
-                let revision = heartbeat.last.revision;
+            let revision = heartbeat.last.revision;
+            let is_newest = self.successor.is_none_or(|found| found.revision < revision);
+            if continues && had_ended && is_newest && heartbeat.owner.is_same(owner) {
                 self.successor =
                     Some(Successor { replaced: own, timeline: other, revision, is_recovered });
             }

@@ -41,6 +41,15 @@ impl Owner {
         Self { secrets: secrets.collect(), addresses, members }
     }
 
+    /// Becomes the `newer` one, but keeps its secrets. A heartbeat is overwritten, and must go on
+    /// showing that its timeline began with the secret of its parent.
+    pub(super) fn renew(&mut self, newer: &Self) {
+        let mut secrets = core::mem::take(&mut self.secrets);
+        secrets.retain(|secret| !newer.secrets.contains(secret));
+        self.clone_from(newer);
+        self.secrets.extend(secrets.into_iter().rev().take(HASHES_MAX).rev());
+    }
+
     pub(super) fn is_known(&self) -> bool {
         !self.addresses.is_empty()
     }

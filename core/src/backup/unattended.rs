@@ -9,8 +9,8 @@
 //! later timeline only if they name that timeline as given up. The restore begins a still later
 //! one, so the same settings never give up a second cluster.
 //!
-//! A later timeline of another owner is a copy if the chosen one has gone on beside it. Otherwise it
-//! may also be the cluster on new machines, so only the operator can tell.
+//! A later timeline of another owner is a copy if the chosen one has gone on beside it. Otherwise
+//! it may also be the cluster on new machines, so only the operator can tell.
 
 use alloc::format;
 use alloc::string::String;
@@ -210,9 +210,9 @@ pub(crate) fn explain_successor(successor: Successor) -> String {
         ),
     };
     format!(
-        "these machines {what}, and have gone on in timeline {timeline} up to revision {revision}. \
-         This member serves no more, and keeps its data. To keep those writes, move the old data \
-         directories away, and start all machines again. To give them up, {give_up}"
+        "these machines {what}, and have gone on in timeline {timeline}, to revision {revision} \
+         or beyond. This member serves no more, and keeps its data. To keep those writes, move \
+         the old data directories away, and start all machines again. To give them up, {give_up}"
     )
 }
 

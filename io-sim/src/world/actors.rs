@@ -2,10 +2,10 @@
 //!
 //! An actor owns its state. Its methods take what it may know, and return [`Action`]s.
 
-use quorate_core::Request;
 use quorate_core::backup::{Change, Leadership, Owner};
 use quorate_core::member::{ReplicaInput, StateInput};
 use quorate_core::time::Time;
+use quorate_core::{Request, life};
 
 use super::backups::BackupEvent;
 use super::bucket::BucketObservation;
@@ -31,6 +31,7 @@ pub(super) enum Action {
     TellBucket(BucketObservation),
     ToReplica(usize, ReplicaInput),
     ToState(usize, StateInput),
+    ToLife(usize, life::Input),
     /// A machine is cut off from all others for that long.
     CutOff(usize, u64),
     /// A machine is lost with its disk.
@@ -78,6 +79,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 }
                 Action::ToReplica(node, input) => self.give_replica(node, input),
                 Action::ToState(node, input) => self.give_state(node, input),
+                Action::ToLife(node, input) => self.turn_life(node, Some(input)),
                 Action::CutOff(node, rest) => _ = self.cut(1 << node, !(1 << node), true, rest),
                 Action::Lose(node) => {
                     let id = self.nodes[node].id();

@@ -14,12 +14,12 @@ mod test_copies;
 
 use std::ops::Range;
 
-use quorate_core::Machine as _;
 use quorate_core::backup::{
     Backup, Cause, Change, Done, Event as Logged, Input, Job, Leadership, Notice, Output, Owner,
     Settings, Timeline, Worker,
 };
 use quorate_core::time::Time;
+use quorate_core::{Machine as _, life};
 
 use super::actors::{Action, Site};
 use super::bucket::{Access, Answer, BucketObservation, Objects};
@@ -94,6 +94,7 @@ pub(super) struct Backups {
     rng: Rng,
     /// `None` in a run without a backup.
     settings: Option<Settings>,
+    has_restore_from: bool,
     /// The error of each machine's time of day.
     skews_ms: Vec<i64>,
     /// The machine, time and distance of each jump.
@@ -126,6 +127,7 @@ impl Backups {
             objects: Objects::default(),
             rng: implied::backup(plan).1,
             settings: backup_settings(setup),
+            has_restore_from: setup.iter().any(|it| matches!(it, Setup::RestoreFrom { .. })),
             skews_ms: vec![0; plan.machines()],
             jumps_ms: Vec::new(),
             stretches: Vec::new(),
@@ -206,7 +208,10 @@ impl Backups {
             if self.rng.one_in(8) {
                 member.backlog.damage(0, |_| true);
             }
-            let machine = Backup::new(Settings { seed: self.rng.bits(), ..settings });
+            let mut machine = Backup::new(Settings { seed: self.rng.bits(), ..settings });
+            if self.has_restore_from {
+                machine.set_restoring(None);
+            }
             RunningBackup::new(machine)
         });
         // Production has stopped its state by then.
@@ -404,6 +409,9 @@ impl Backups {
                     self.actions.push(Action::Object("retention", what));
                 }
                 (Notice::Damaged(_), _) => self.actions.push(Action::Count("backup-found-damage")),
+                (Notice::Superseded(successor), _) => {
+                    self.actions.push(Action::ToLife(node, life::Input::Superseded(successor)));
+                }
                 (Notice::Branch(origin), Some(view)) => {
                     let request = branch_request(&origin, view, site.nodes[node].id());
                     self.actions.extend(request.map(|it| Action::ToState(node, it)));

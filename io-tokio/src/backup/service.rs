@@ -303,8 +303,9 @@ impl Driver {
         if self.logged.is_due("branch") {
             warn!(
                 timeline = format!("{:016x}", origin.parent),
-                "another leader has written to the backup's timeline; if this member still leads, \
-                 that is a copy of the cluster, and this one begins a timeline of its own"
+                "another leader has written to the backup's timeline, or one with another secret \
+                 or other addresses; if this member still leads, one of both may be a copy, so \
+                 this cluster begins a timeline of its own"
             );
         }
         let (facts, core) = (self.core.newest_facts(), self.core.clone());

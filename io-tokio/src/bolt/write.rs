@@ -40,11 +40,13 @@ impl BoltSnapshot {
     }
 
     /// Like [`measure`](Self::measure), with the settings that a restore keeps. etcd ignores those.
+    #[cfg(feature = "internal")]
     pub fn measure_saved(rows: &Arc<dyn StateRead>) -> Result<Self, StorageFault> {
         Self::of(Arc::new(as_saved(rows)?))
     }
 
-    fn of(rows: Arc<dyn StateRead>) -> Result<Self, StorageFault> {
+    /// Prepares a database with exactly these rows.
+    pub(crate) fn of(rows: Arc<dyn StateRead>) -> Result<Self, StorageFault> {
         let mut measuring = Pass::new(Arc::clone(&rows));
         let root = loop {
             if let Some(root) = measuring.step()? {

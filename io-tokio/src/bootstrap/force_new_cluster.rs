@@ -45,14 +45,24 @@ impl Plan {
         stored: (&SnapshotMetadata, Arc<dyn StateRead>),
         log: &LogContents,
     ) -> Result<Self, String> {
-        Self::with_revisions(config, stored, log, Revisions::RaisedUnlessAlone)
+        Self::new(config, stored, log, Revisions::RaisedUnlessAlone)
     }
 
     /// Like [`of`](Self::of), with a choice of the revisions.
     ///
     /// # Errors
     /// The same.
+    #[cfg(feature = "internal")]
     pub fn with_revisions(
+        config: &Config,
+        stored: (&SnapshotMetadata, Arc<dyn StateRead>),
+        log: &LogContents,
+        revisions: Revisions,
+    ) -> Result<Self, String> {
+        Self::new(config, stored, log, revisions)
+    }
+
+    pub(crate) fn new(
         config: &Config,
         (stored, snapshot): (&SnapshotMetadata, Arc<dyn StateRead>),
         log: &LogContents,

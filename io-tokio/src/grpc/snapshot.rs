@@ -25,7 +25,7 @@ use tracing::info;
 
 use super::ServiceContext;
 use crate::background;
-use crate::bolt::BoltSnapshot;
+use crate::bolt::{BoltSnapshot, as_saved};
 use crate::driver::CoreHandle;
 use crate::metrics::Calls;
 use crate::status::{read_status, status};
@@ -100,7 +100,7 @@ fn make(
     snapshot: &Arc<dyn StateRead>,
     messages: &mpsc::Sender<Result<SnapshotPart, Status>>,
 ) -> Result<(), StorageFault> {
-    let database = BoltSnapshot::measure_saved(snapshot)?;
+    let database = BoltSnapshot::of(Arc::new(as_saved(snapshot)?))?;
     let (version, bytes) = (database.version()?, database.bytes());
     info!("total-bytes" = bytes, "sending database snapshot to client");
     let mut bytes_left = bytes;

@@ -419,6 +419,18 @@ mod tests {
     }
 
     #[test]
+    fn too_many_excused_seeds_fail_the_run() {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            args: RunArgs,
+        }
+        let Line { args } = clap::Parser::parse_from(["run", "--excused-max=14"]);
+        let found = |excused| Sum { seeds: 100, excused, ..Sum::default() }.found(&args);
+        assert_eq!([14, 15].map(found), [Found::Nothing, Found::Wrong]);
+    }
+
+    #[test]
     fn cpu_time_is_available() {
         let before = cpu_time().unwrap();
         let began = Instant::now();

@@ -103,6 +103,15 @@ fn phrase_of_machines(setup: &Setup) -> String {
         Setup::Withhold { node, at, .. } => event(node, "gets no data", at),
         Setup::NoProfiles { node, at, .. } => event(node, "answers as an older release", at),
         Setup::Resize { at, voters } => format!("{voters} voters are wanted at {} s", seconds(at)),
+        Setup::LoseMajority { at, .. } => {
+            format!("machines lose their disks at the first put after {} s", seconds(at))
+        }
+        Setup::MountLate { node, at, .. } => {
+            format!("machine {} starts without its log at {} s", node + 1, seconds(at))
+        }
+        Setup::TestCopy { at, .. } => {
+            format!("a test copy writes to the bucket at {} s", seconds(at))
+        }
         Setup::Successor { at, .. } => {
             format!("the cluster moves at {} s, and another takes its addresses", seconds(at))
         }

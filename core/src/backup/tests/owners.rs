@@ -65,6 +65,29 @@ fn successor_on_the_same_machines_is_restored_and_outranks_a_survivor() {
 }
 
 #[test]
+fn successor_stays_one_when_it_changes_its_secret() {
+    let (bucket, _) = after_ten_writes();
+    let mut successor = owned(restored(&bucket, 1, 2), production());
+    bucket.run(&mut [&mut successor], 5, true);
+    bucket.run(&mut [&mut owned(successor, owner("next", "https://a:2380"))], 5, true);
+    assert_eq!(bucket.inventory().choose(Wanted::Newest), Ok(timeline(2)));
+}
+
+#[test]
+fn data_that_returns_is_told_of_its_newest_descendant() {
+    let (bucket, leader) = after_ten_writes();
+    let [_, elsewhere] = other_owners();
+    for (id, owner) in [(2, elsewhere), (3, production()), (4, production())] {
+        bucket.run(&mut [&mut owned(restored(&bucket, id - 1, id), owner)], 10, true);
+    }
+    let mut returned = owned(leader.next(settings(3_600)), production());
+    returned.machine.set_restoring(None);
+    bucket.run(&mut [&mut returned], 5, true);
+    let is_newest = |it: &Notice| matches!(it, Notice::Superseded(it) if it.timeline.id == 4);
+    assert!(returned.notices.iter().any(is_newest), "{:?}", returned.notices);
+}
+
+#[test]
 fn copy_writes_nothing_to_the_timeline_of_its_original() {
     for other_owner in other_owners() {
         let (bucket, leader) = after_ten_writes();
