@@ -163,9 +163,16 @@ fn restore_raises_revisions_and_begins_a_timeline() {
         let_pass(Duration::from_secs(2));
         objects() == before
     });
-    drop(old);
 
-    let mut new = backup.restore(3, &[]).unwrap();
+    // Only a cluster on the same machines counts as the successor.
+    let mut new = old;
+    new.kill_all();
+    for member in &mut new.members {
+        std::fs::remove_dir_all(&member.data_dir).unwrap();
+        member.replace_flag("backup-url", "");
+        backup.restore_member(member, &[]).unwrap();
+    }
+    new.start_all();
     assert_eq!(contents(&new), "a=2 b=3");
     let api = new.members[0].api();
     assert!(api.get_at("a", last).unwrap_err().message().contains("compacted"));

@@ -75,6 +75,18 @@ fn each_copy_of_a_directory_writes_a_timeline_of_its_own() {
 }
 
 #[test]
+fn cluster_that_is_restored_on_other_machines_must_be_named() {
+    let (_folder, backup) = Backup::temporary();
+    backup.put(&backup.start(1, &[]).members[0], "who", "first");
+    let mut other = backup.restore(1, &[]).unwrap();
+    other.members[0].replace_flag("backup-url", &backup.url);
+    other.members[0].restart();
+    put(&other.members[0], "who", "other");
+    wait_until_verified(&backup, &other);
+    assert_eq!(offered(&backup), ["who=first", "who=other"]);
+}
+
+#[test]
 fn recovered_member_succeeds_its_lost_cluster() {
     let (_folder, backup) = Backup::temporary();
     let mut cluster = backup.start(1, &[]);
