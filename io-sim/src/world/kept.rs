@@ -33,6 +33,15 @@ pub(super) struct Commits {
     pub(super) revision_max: i64,
     /// The number of recoveries and restores so far.
     pub(super) remedies: u64,
+    raises: Vec<Raise>,
+}
+
+/// A recovery or a restore has chosen its first revision.
+#[derive(Debug)]
+struct Raise {
+    time_of_day_ms: u64,
+    /// The highest revision that any member had shown until then.
+    shown_before: i64,
 }
 
 /// The part that a machine has had in elections.
@@ -67,6 +76,20 @@ impl Commits {
         // A survivor may be in an earlier term than the members that it leaves behind.
         self.entries.values_mut().for_each(|(term, committed_in)| *committed_in = *term);
         self.remedies += 1;
+    }
+
+    /// Notes that a machine raises the revision, from data that goes up to the revision `known`.
+    ///
+    /// Only the time of day puts it beyond an earlier raise that this data lacks. If its clock is
+    /// behind that of the earlier one, the manual allows it to repeat the revisions since then.
+    pub(super) fn note_raise(&mut self, known: i64, time_of_day_ms: u64) {
+        let is_hidden = |earlier: &&Raise| {
+            known <= earlier.shown_before && time_of_day_ms <= earlier.time_of_day_ms
+        };
+        if let Some(earlier) = self.raises.iter().find(is_hidden) {
+            self.revision_max = earlier.shown_before;
+        }
+        self.raises.push(Raise { time_of_day_ms, shown_before: self.revision_max });
     }
 
     /// The last committed entry that this machine has.

@@ -161,6 +161,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         member.host.files.marker = None;
         let members = MemberList::recovered(replay.view.facts(), additions.hard_state.commit);
         self.note(Some(node), || format!("= recovered at entry {}", replay.last.0));
+        self.commits.note_raise(replay.view.kv().revision().get(), now_ms);
         self.check_raised(additions.revision);
         self.begin_history(node, held, members);
         self.start_after(node, RESTART);

@@ -77,6 +77,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.object(Verdict::Correctness, ORACLE, what);
         }
         let now_ms = self.backups.time_of_day_ms(self.now(), node);
+        self.commits.note_raise(inventory.highest().revision, now_ms);
         let founders = decision.peers.clone();
         restore_for(self.backups.objects(), timeline, Wanted::Newest, founders, now_ms)
     }
