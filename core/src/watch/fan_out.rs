@@ -55,6 +55,7 @@ impl Hub {
         self.revision = changes.revision;
         if self.watchers.len() == 0 {
             self.recent.clear();
+            self.answer_early_progress();
             return Ok(());
         }
         self.recent.push(changes);
