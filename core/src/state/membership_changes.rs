@@ -307,9 +307,10 @@ impl State {
         Some(Wake { at: first, timer: "leader transfer" })
     }
 
-    /// Ends the change under way if the replica did not take it, so that the next can start.
-    pub(super) fn on_change_dropped(&mut self, id: RequestId) {
-        if self.membership_changes.proposed == Some(id) {
+    /// Ends the change under way if the replica did not take it, so that the next can start. A
+    /// change keeps its ID when it is requested again, so the term tells which attempt is meant.
+    pub(super) fn on_change_dropped(&mut self, id: RequestId, in_term: Term) {
+        if self.membership_changes.proposed == Some(id) && in_term == self.role.term {
             if let from @ Some(_) = self.membership_changes.proposed_by {
                 self.refuse_change(id, from, Refusal::RequestTooManyRequests);
             }

@@ -206,7 +206,7 @@ impl State {
     }
 
     pub(super) fn handle_dropped(&mut self, id: RequestId, in_term: Term) {
-        self.on_change_dropped(id);
+        self.on_change_dropped(id, in_term);
         if !self.pending.is_sent_in(id, in_term) {
             return;
         }
