@@ -230,7 +230,9 @@ impl Replica {
             }
             ReplicaInput::Unreachable { to } => {
                 self.node.handle_unreachable(to);
-                self.read_quorum.handle_unreachable(to);
+                if self.read_quorum.handle_unreachable(to) {
+                    self.node.ping();
+                }
                 if let Some(priorities) = &mut self.priorities
                     && self.node.is_voter(to)
                 {

@@ -53,8 +53,9 @@ struct Round {
 
 impl ReadQuorum {
     /// Starts over: this member does not lead, or the fastest may not be a quorum any more.
-    pub(crate) fn forget(&mut self) {
-        *self = Self::default();
+    /// Returns whether barriers wait for the fastest alone.
+    pub(crate) fn forget(&mut self) -> bool {
+        core::mem::take(self).poll_timeout().is_some()
     }
 
     /// Makes the next barrier ask all followers, because a tick has passed.
@@ -62,11 +63,14 @@ impl ReadQuorum {
         self.is_due = true;
     }
 
-    /// Asks all followers again if messages to one of the fastest are being lost.
-    pub(crate) fn handle_unreachable(&mut self, to: MemberId) {
-        if self.quick.contains(&to) {
-            self.quick.clear();
+    /// Asks all followers again if messages to one of the fastest are being lost. Returns
+    /// whether barriers wait for the fastest alone.
+    pub(crate) fn handle_unreachable(&mut self, to: MemberId) -> bool {
+        if !self.quick.contains(&to) {
+            return false;
         }
+        self.quick.clear();
+        self.waits_since.is_some()
     }
 
     /// Removes barrier heartbeats to followers that need not be asked.
@@ -250,9 +254,9 @@ mod tests {
         let mut read_quorum = ReadQuorum::default();
         asked(&mut read_quorum, at(0), "a");
         answer(&mut read_quorum, at(0), 3, "a");
-        read_quorum.handle_unreachable(MemberId(2));
+        assert!(!read_quorum.handle_unreachable(MemberId(2)));
         assert_eq!(asked(&mut read_quorum, at(1), "b"), [3]);
-        read_quorum.handle_unreachable(MemberId(3));
+        assert!(read_quorum.handle_unreachable(MemberId(3)), "barrier b waits for it");
         assert_eq!(asked(&mut read_quorum, at(1), "c"), [2, 3]);
     }
 

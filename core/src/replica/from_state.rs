@@ -76,7 +76,9 @@ impl Replica {
 
     fn handle_changed(&mut self, index: LogIndex, is_accepted: bool) {
         let effect = self.node.handle_changed(index, is_accepted);
-        self.read_quorum.forget();
+        if self.read_quorum.forget() {
+            self.node.ping();
+        }
         self.end_batches();
         self.heard.retain(|member, _| self.node.has_member(*member));
         self.announce_role(effect.gave_up);
