@@ -113,8 +113,8 @@ impl Twins {
     pub(super) fn note(&mut self, node: usize, input: &StateInput) {
         let Inputs { newest, streams, open_change, .. } = self.inputs_of(node);
         match input {
-            StateInput::FromReplica(ToState::ProposalDropped { id, .. }) => {
-                open_change.take_if(|(open, _)| open == id);
+            StateInput::FromReplica(ToState::ProposalDropped { id, in_term }) => {
+                open_change.take_if(|open| *open == (*id, *in_term));
             }
             StateInput::StreamOpened { stream, .. } => _ = streams.insert(*stream),
             StateInput::StreamClosed { stream } => _ = streams.remove(stream),
@@ -239,6 +239,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         let replica = factory.open_replica(&member.config, stored.clone(), log, now);
         let replica = replica.map_err(|fault| failed_start(fault.what))?;
 
+        // A member that finds damage does not store the entries that it has just applied.
+        let is_fenced = member.view.as_ref().is_some_and(|view| view.facts().is_fenced);
+        let is_behind = is_fenced && stored.index < factory.snapshot_metadata(&running.state).index;
         let stand = |replica, state, view| Stand::new(factory, replica, state, store.clone(), view);
         let sides = [
             stand(running.replica, running.state, member.view.clone()),
@@ -261,6 +264,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         pair.rest(rng.below(2) as usize, Duration::from_nanos(longest_wait))?;
         pair.compare_memory(meant)?;
         pair.compare_service(&inputs, meant)?;
+        if is_behind {
+            return Ok(());
+        }
         replicas::compare(pair, &member.config, log_end, &inputs.of_replica, meant, rng)
     }
 }
