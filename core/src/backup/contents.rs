@@ -145,7 +145,7 @@ impl Contents {
     /// The spans of its catalog after which the bucket has lost objects.
     #[cfg(any(test, feature = "internal"))]
     pub fn before_losses<'a>(&self, catalog: &'a Catalog) -> Vec<&'a Span> {
-        super::losses::spans_before(catalog, &self.heartbeats)
+        super::losses::spans_before(catalog, &self.heartbeats, None)
     }
 
     /// Where the timeline began. `None` without heartbeats, or without their key.

@@ -20,10 +20,16 @@ use super::heartbeat::{Heartbeat, HeartbeatName};
 /// The most heartbeats that a survey reads.
 const READ_MAX: usize = 64;
 
-/// The spans after which the bucket has lost objects. The heartbeats are in order.
-pub(super) fn spans_before<'a>(catalog: &'a Catalog, heartbeats: &[Heartbeat]) -> Vec<&'a Span> {
-    let is_loss =
-        |pair: &&[Span]| !pair[1].follows_gap() || has_loss(catalog, heartbeats, &between(pair));
+/// The spans after which the bucket has lost objects. The heartbeats are in order. `own` is the
+/// present one of a leader who asks, which is newer than the bucket's.
+pub(super) fn spans_before<'a>(
+    catalog: &'a Catalog,
+    heartbeats: &[Heartbeat],
+    own: Option<&Heartbeat>,
+) -> Vec<&'a Span> {
+    let is_loss = |pair: &&[Span]| {
+        !pair[1].follows_gap() || has_loss(catalog, heartbeats, own, &between(pair))
+    };
     catalog.spans.windows(2).filter(is_loss).map(|pair| &pair[0]).collect()
 }
 
@@ -32,6 +38,7 @@ pub(super) fn count(
     bucket: &dyn Bucket,
     catalog: &Catalog,
     listed: &[(HeartbeatName, u64)],
+    own: Option<&Heartbeat>,
 ) -> usize {
     let names: Vec<_> =
         listed.iter().map(|(name, _)| *name).filter(|name| !name.is_probe()).collect();
@@ -45,7 +52,7 @@ pub(super) fn count(
     let mut heartbeats: Vec<_> =
         near.filter_map(|at| Heartbeat::read(bucket, names[at]).ok()?).collect();
     heartbeats.reverse();
-    spans_before(catalog, &heartbeats).len()
+    spans_before(catalog, &heartbeats, own).len()
 }
 
 /// The entries between two spans. Each range here leads from one entry's state to another's.
@@ -53,11 +60,19 @@ fn between(pair: &[Span]) -> Range<u64> {
     pair[0].last().position.index..pair[1].first().position.index
 }
 
-fn has_loss(catalog: &Catalog, heartbeats: &[Heartbeat], gap: &Range<u64>) -> bool {
+fn has_loss(
+    catalog: &Catalog,
+    heartbeats: &[Heartbeat],
+    own: Option<&Heartbeat>,
+    gap: &Range<u64>,
+) -> bool {
     let missing = missing(catalog, gap);
     let is_missing = |run: &Range<u64>| {
         missing.iter().any(|hole| hole.start.max(run.start) < hole.end.min(run.end))
     };
+    if own.is_some_and(|own| own.uploaded.iter().any(is_missing)) {
+        return true;
+    }
     heartbeats.iter().enumerate().any(|(number, heartbeat)| {
         if heartbeat.uploaded.iter().any(is_missing) {
             return true;
@@ -69,6 +84,10 @@ fn has_loss(catalog: &Catalog, heartbeats: &[Heartbeat], gap: &Range<u64>) -> bo
             return true;
         }
         let (next, term) = (heartbeats.get(number + 1), heartbeat.name.term);
+        // A leader need not guess what it has uploaded, or skipped, since its last heartbeat.
+        if own.is_some_and(|own| own.name.term == term) {
+            return false;
+        }
         let end = next.map_or(u64::MAX, |next| next.name.index);
         // Otherwise later segments may be those of a leader that wrote no heartbeat.
         let is_next_known =

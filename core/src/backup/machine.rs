@@ -14,7 +14,7 @@ use super::chain::{Chain, Step};
 use super::change::{BODY_BYTES_MAX, Body, Change};
 use super::heartbeat::{HeartbeatName, NAMED_MAX};
 use super::interface::{Event, Health, Input, Leadership, Notice, Output, Settings, Status};
-use super::job::{Job, Outcome, Work};
+use super::job::{Job, Outcome, Upkeep, Work};
 use super::name::{Kind, Name, Point, Position, Timeline};
 use super::owner::Owner;
 use super::periods::{HEARTBEAT_INTERVAL, Periods, RestoreFlags};
@@ -490,7 +490,10 @@ impl Backup {
         let chain = self.chain.as_mut()?;
         Some(match chain.poll(self.now, self.backlog.is_failing())? {
             Step::TakeSnapshot => Output::TakeSnapshot,
-            Step::Work(upkeep) => {
+            Step::Work(mut upkeep) => {
+                if let Upkeep::Survey(survey) = &mut upkeep {
+                    survey.heartbeat = self.periods.as_ref().map(|it| it.present.clone());
+                }
                 self.is_upkeep_busy = true;
                 Output::Job(Job(Work::Upkeep(self.leaderships, upkeep)))
             }

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use self::invariants::Plan;
 use super::bucket::{Bucket, Fault, Folder, Listed, Object};
 use super::catalog::{Catalog, Span};
-use super::heartbeat::{HEARTBEATS_MAX, HeartbeatName};
+use super::heartbeat::{HEARTBEATS_MAX, Heartbeat, HeartbeatName};
 use super::interface::Settings;
 use super::name::{Kind, Name, Point, Position, Timeline};
 use super::retention::Expired;
@@ -48,6 +48,8 @@ pub(super) struct Survey {
     pub(super) timeline: Timeline,
     /// The end of its last upload or base, if a base should lead there.
     pub(super) uploaded: Option<Position>,
+    /// Its present heartbeat, which the bucket may not have yet.
+    pub(super) heartbeat: Option<Heartbeat>,
     pub(super) damage: Vec<Fault>,
     /// The bucket's clock has reached this time.
     pub(super) bucket_ms: u64,
@@ -160,12 +162,13 @@ impl Survey {
             None if self.uploaded.is_some() => Uploads::Stranded,
             None => Uploads::None,
         };
+        let count_losses = || losses::count(bucket, &catalog, &heartbeats, self.heartbeat.as_ref());
         Ok(Findings {
             own,
             spans: catalog.spans.len(),
             objects: count,
             is_partial,
-            losses: if is_partial { 0 } else { losses::count(bucket, &catalog, &heartbeats) },
+            losses: if is_partial { 0 } else { count_losses() },
             damage: if parts.is_partial { damage } else { catalog.faults },
             ahead_ms: last_ms.saturating_sub(now_ms),
             bucket_ms,

@@ -173,6 +173,7 @@ impl Tasks {
             settings,
             timeline,
             uploaded,
+            heartbeat: None,
             damage: [&self.damage[..], &self.unreadable].concat(),
             bucket_ms: self.bucket_ms(now),
             may_expire: self.expire_at <= now,
