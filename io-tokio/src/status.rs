@@ -32,6 +32,12 @@ macro_rules! table {
                 $(Refusal::$bare => (Code::$bare_code, $whole_text),)*
             }
         }
+
+        /// Returns the refusal from which a status was made, if it was.
+        pub(crate) fn refusal_of(status: &Status) -> Option<Refusal> {
+            let mut all = [$(Refusal::$refusal,)* $(Refusal::$bare,)*].into_iter();
+            all.find(|refusal| code_and_text(*refusal) == (status.code(), status.message()))
+        }
     };
 }
 

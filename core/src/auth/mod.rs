@@ -41,6 +41,7 @@ use alloc::sync::Arc;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
 pub use auth_store::AuthStore;
+pub(crate) use auth_store::Use;
 pub(crate) use change::Done;
 pub(crate) use tokens::Tokens;
 

@@ -8,11 +8,13 @@ use core::ops::ControlFlow;
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::request_op::Request as Operation;
 
+use super::clean_up::Rewrite;
+use super::transaction::Place;
 use super::{PREFIX_BYTES_MAX, cut};
-use crate::ids::LeaseId;
+use crate::auth::{AuthInfo, Use};
 use crate::input::Request;
+use crate::member::Facts;
 use crate::mvcc::KvView;
 use crate::mvcc::index::shared;
 
@@ -56,22 +58,54 @@ pub struct Touch {
     pub lease: i64,
     /// Whether a put writes the present value again.
     pub keeps_value: bool,
+    /// Whether a write also returns what it replaces.
+    pub returns_previous: bool,
+    /// In a transaction that has been answered: whether its branch, at any depth, did not run.
+    pub is_skipped: bool,
+    /// In a transaction whose [parts](Demand::follow) are known: the size of its response.
+    pub read_bytes: u64,
+    /// Its place in a transaction.
+    pub place: Place,
 }
 
 impl Touch {
-    fn read(key: &Bytes, range_end: &Bytes) -> Self {
+    pub(super) fn read(key: &Bytes, range_end: &Bytes) -> Self {
         Self { key: key.clone(), range_end: range_end.clone(), ..Self::default() }
     }
 
-    fn put(put: &pb::PutRequest) -> Self {
-        let (key, bytes) = (put.key.clone(), (put.key.len() + put.value.len()) as u64);
-        let (lease, keeps_value) = (put.lease, put.ignore_value);
-        Self { key, access: Access::Put, bytes, lease, keeps_value, ..Self::default() }
+    pub(super) fn put(put: &pb::PutRequest) -> Self {
+        Self {
+            key: put.key.clone(),
+            access: Access::Put,
+            bytes: (put.key.len() + put.value.len()) as u64,
+            lease: put.lease,
+            keeps_value: put.ignore_value,
+            returns_previous: put.prev_kv,
+            ..Self::default()
+        }
     }
 
-    fn delete(delete: &pb::DeleteRangeRequest) -> Self {
-        let bytes = delete.key.len() as u64;
-        Self { access: Access::Delete, bytes, ..Self::read(&delete.key, &delete.range_end) }
+    pub(super) fn delete(delete: &pb::DeleteRangeRequest) -> Self {
+        Self {
+            access: Access::Delete,
+            bytes: delete.key.len() as u64,
+            returns_previous: delete.prev_kv,
+            ..Self::read(&delete.key, &delete.range_end)
+        }
+    }
+
+    /// Whether all its keys have that prefix.
+    pub(super) fn is_inside(&self, prefix: &[u8]) -> bool {
+        if !self.key.starts_with(prefix) {
+            return false;
+        }
+        if self.range_end.is_empty() {
+            return true;
+        }
+        // The first key after the prefix has this byte raised by one, and ends with it.
+        let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else { return true };
+        let after = prefix[..last].iter().copied().chain([prefix[last] + 1]);
+        *self.range_end != [0] && self.range_end.iter().copied().le(after)
     }
 
     /// Whether it can contain a key with that prefix.
@@ -92,7 +126,7 @@ impl Touch {
         }
     }
 
-    /// Returns a copy that keeps no request in memory, and overlaps the same limited prefixes.
+    /// Returns a copy that keeps no request in memory, and is inside the same limited prefixes.
     pub(super) fn shortened(&self) -> Self {
         let copy = |bytes| Bytes::copy_from_slice(cut(bytes, PREFIX_BYTES_MAX + 1));
         Self { key: copy(&self.key), range_end: copy(&self.range_end), ..*self }
@@ -109,8 +143,16 @@ pub enum Kind {
     Call,
     /// The creation of a watch.
     Watch,
+    /// The creation of a watch from a given revision, as after a broken connection.
+    ResumedWatch,
     /// The grant of a lease.
     Grant,
+}
+
+impl Kind {
+    pub(super) const fn is_watch(self) -> bool {
+        matches!(self, Self::Watch | Self::ResumedWatch)
+    }
 }
 
 /// The part of a request that limits and counters look at.
@@ -120,90 +162,102 @@ pub struct Demand {
     pub kind: Kind,
     /// Its keys.
     pub touches: Vec<Touch>,
+    /// The places of a transaction's nested ones; `None` for any other call.
+    pub(super) nested: Option<Vec<Place>>,
+    pub(super) rewrite: Option<Rewrite>,
 }
 
 impl Demand {
+    fn new(kind: Kind, touches: Vec<Touch>) -> Self {
+        Self { kind, touches, nested: None, rewrite: None }
+    }
+
     /// Describes a call that goes through `State`.
     pub fn of_request(request: &Request) -> Self {
-        let (kind, touches) = match request {
-            Request::Txn(txn) => return Self::of_txn(txn),
-            Request::Put(put) => (Kind::Call, vec![Touch::put(put)]),
-            Request::DeleteRange(delete) => (Kind::Exempt, vec![Touch::delete(delete)]),
-            Request::LeaseGrant(_) => (Kind::Grant, Vec::new()),
-            _ => (Kind::Exempt, Vec::new()),
-        };
-        Self { kind, touches }
+        match request {
+            Request::Txn(txn) => Self::of_txn(txn),
+            Request::Put(put) => Self::of_put(put),
+            Request::DeleteRange(delete) => Self::of_delete(delete),
+            Request::LeaseGrant(grant) => Self::of_grant(grant),
+            _ => Self::default(),
+        }
+    }
+
+    /// Describes a put.
+    pub fn of_put(put: &pb::PutRequest) -> Self {
+        Self::new(Kind::Call, vec![Touch::put(put)])
+    }
+
+    /// Describes a deletion.
+    pub fn of_delete(delete: &pb::DeleteRangeRequest) -> Self {
+        Self::new(Kind::Exempt, vec![Touch::delete(delete)])
+    }
+
+    /// Describes the grant of a lease.
+    pub fn of_grant(_: &pb::LeaseGrantRequest) -> Self {
+        Self::new(Kind::Grant, Vec::new())
     }
 
     /// Describes a range.
     pub fn of_range(range: &pb::RangeRequest) -> Self {
-        Self { kind: Kind::Call, touches: vec![Touch::read(&range.key, &range.range_end)] }
+        Self::new(Kind::Call, vec![Touch::read(&range.key, &range.range_end)])
     }
 
     /// Describes the creation of a watch.
     pub fn of_watch(watch: &pb::WatchCreateRequest) -> Self {
-        Self { kind: Kind::Watch, touches: vec![Touch::read(&watch.key, &watch.range_end)] }
+        let kind = if watch.start_revision > 0 { Kind::ResumedWatch } else { Kind::Watch };
+        Self::new(kind, vec![Touch::read(&watch.key, &watch.range_end)])
     }
 
-    /// Describes a transaction. One that deletes, and otherwise only reads single keys, is a
-    /// deletion: Kubernetes and elections delete in that way.
-    pub fn of_txn(txn: &pb::TxnRequest) -> Self {
-        let mut touches = Vec::new();
-        collect(txn, None, &mut touches);
-        let deletes = |touch: &Touch| touch.access == Access::Delete;
-        let reads_one = |touch: &Touch| touch.access == Access::Read && touch.range_end.is_empty();
-        let is_deletion =
-            touches.iter().any(deletes) && touches.iter().all(|it| deletes(it) || reads_one(it));
-        Self { kind: if is_deletion { Kind::Exempt } else { Kind::Call }, touches }
+    /// Whether the client's user has the permissions for all its keys.
+    pub(super) fn is_permitted(&self, facts: &Facts, client: &Client) -> bool {
+        let auth_store = &facts.auth.auth_store;
+        let who = AuthInfo { user: client.user.clone(), revision: auth_store.revision() };
+        self.touches.iter().all(|touch| {
+            let may = |way| auth_store.check_keys(&who, &touch.key, &touch.range_end, way).is_ok();
+            match touch.access {
+                Access::Read => may(Use::Read),
+                _ => may(Use::Write) && (!touch.returns_previous || may(Use::Read)),
+            }
+        })
     }
 
-    /// Gives the puts that keep their values the sizes of the present records.
-    pub fn size_kept_values(&mut self, kv: &KvView) {
+    /// Whether it should be [sized](Self::size) before it is admitted.
+    pub fn needs_sizes(&self, has_limits: bool) -> bool {
+        self.touches.iter().any(|touch| touch.keeps_value) || has_limits && self.rewrite.is_some()
+    }
+
+    /// Looks up the sizes of the records that its puts keep or rewrite.
+    pub fn size(&mut self, kv: &KvView) {
         for touch in self.touches.iter_mut().filter(|touch| touch.keeps_value) {
-            let Some(version) = kv.version_of(&touch.key) else { continue };
-            // The put itself reports a record that cannot be read.
-            let _ = kv.visit_sizes(&touch.key, (&touch.key, version.at), &mut |record| {
-                touch.bytes = record.bytes;
-                ControlFlow::Break(())
-            });
+            touch.bytes = record_bytes(kv, &touch.key).unwrap_or(touch.bytes);
+        }
+        if let Some(rewrite) = &mut self.rewrite {
+            rewrite.bytes_before = record_bytes(kv, &rewrite.key);
         }
     }
 
-    fn puts_below(&self, prefix: &[u8]) -> impl Iterator<Item = &Touch> {
-        self.touches.iter().filter(|it| it.access == Access::Put && it.key.starts_with(prefix))
+    /// Its puts below a prefix, without those that are known not to have run.
+    pub(super) fn puts_below(&self, prefix: &[u8]) -> impl Iterator<Item = &Touch> {
+        let puts = self.touches.iter().filter(|it| it.access == Access::Put && !it.is_skipped);
+        puts.filter(|it| it.key.starts_with(prefix))
     }
 
-    /// The bytes that its larger branch puts below a prefix.
+    /// The most bytes that it can put below a prefix.
     pub(super) fn put_bytes(&self, prefix: &[u8]) -> u64 {
         let without = |branch| -> u64 {
             self.puts_below(prefix).filter(|it| it.branch != Some(branch)).map(|it| it.bytes).sum()
         };
         without(true).max(without(false))
     }
-
-    /// The leases with which it puts keys below a prefix.
-    pub(super) fn leases(&self, prefix: &[u8]) -> impl Iterator<Item = LeaseId> {
-        self.puts_below(prefix).filter(|it| it.lease != 0).map(|it| LeaseId(it.lease))
-    }
 }
 
-/// Decoding has bounded the depth of the transaction.
-fn collect(txn: &pb::TxnRequest, outer: Option<bool>, touches: &mut Vec<Touch>) {
-    let compared = txn.compare.iter().map(|it| Touch::read(&it.key, &it.range_end));
-    touches.extend(compared.map(|touch| Touch { branch: outer, ..touch }));
-    for (operations, is_success) in [(&txn.success, true), (&txn.failure, false)] {
-        let branch = outer.or(Some(is_success));
-        for operation in operations.iter().filter_map(|it| it.request.as_ref()) {
-            let touch = match operation {
-                Operation::RequestRange(range) => Touch::read(&range.key, &range.range_end),
-                Operation::RequestPut(put) => Touch::put(put),
-                Operation::RequestDeleteRange(delete) => Touch::delete(delete),
-                Operation::RequestTxn(nested) => {
-                    collect(nested, branch, touches);
-                    continue;
-                }
-            };
-            touches.push(Touch { branch, ..touch });
-        }
-    }
+/// The put itself reports a record that cannot be read.
+fn record_bytes(kv: &KvView, key: &Bytes) -> Option<u64> {
+    let (version, mut bytes) = (kv.version_of(key)?, None);
+    let visited = kv.visit_sizes(key, (key, version.at), &mut |record| {
+        bytes = Some(record.bytes);
+        ControlFlow::Break(())
+    });
+    visited.ok().and(bytes)
 }

@@ -1,7 +1,9 @@
-//! Decides which calls of one member's clients the limits refuse.
+//! Decides which calls of one member's clients the limits delay or refuse.
 //!
 //! Invariants
-//! - A call that is refused uses up nothing, and a call of [`Kind::Exempt`] is never refused.
+//! - A call that waits or is refused uses up nothing, and one of [`Kind::Exempt`] does neither.
+//! - A prefix pays only for calls that their users may make, and only for what they did inside it.
+//! - No rate refuses a watch that resumes.
 //! - A limit that only reports changes no decision.
 //! - Watches and leases are counted from before a limit is set, but none is ended for it.
 //!
@@ -9,19 +11,23 @@
 //! leases, and begins anew at its start.
 
 use alloc::collections::BTreeMap;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use quorate_proto::usage::{Limit, LimitStatus};
 
 use super::meter::Meter;
-use super::{Client, Demand, Kind, Touch};
+use super::{Client, Decision, Demand, Ending, Kind, Ticket, Touch};
 use crate::ids::LeaseId;
 use crate::member::Facts;
 use crate::time::{Duration, Time};
 
 /// Leases whose client is remembered. Further ones count only for limits that are set already.
 const OWNED_LEASES_MAX: usize = 50_000;
+/// The memory of all waiting calls. Each limit with a rate has an equal part of it.
+const WAITING_BYTES_MAX: usize = 32 << 20;
+/// A waiting call asks again so often, because a limit may change or get a share back.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// The use of all limits at one member. It must always get the newest facts.
 #[derive(Debug, Default)]
@@ -34,30 +40,6 @@ pub struct Limiter {
     leases: BTreeMap<LeaseId, Client>,
 }
 
-/// An admitted call, or a watch as long as it is open.
-#[derive(Debug)]
-#[must_use = "it holds a part of its limits until it is finished"]
-pub struct Ticket {
-    number: u64,
-    /// The client, if it asks for a lease.
-    grantee: Option<Client>,
-    /// The number of each meter that counts it, and the bytes that are pending there.
-    pending: Vec<(u64, u64)>,
-    /// The error with which a limit that only reports would have refused it.
-    pub reported: Option<String>,
-}
-
-/// A call that a limit refuses.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
-    /// The limit's name.
-    pub limit: String,
-    /// The error for the client.
-    pub text: String,
-    /// How long the error is held back.
-    pub delay: Duration,
-}
-
 /// The open watches and the leases of a client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Held {
@@ -68,74 +50,99 @@ pub struct Held {
 }
 
 impl Limiter {
-    /// Whether a call must be shown to [`admit`](Self::admit). For others, that does nothing.
-    pub fn is_concerned(facts: &Facts, demand: &Demand) -> bool {
-        match demand.kind {
+    /// Whether a call must be shown to [`admit`](Self::admit).
+    pub fn is_concerned(facts: &Facts, user: &str, demand: &Demand) -> bool {
+        let counts = match demand.kind {
             Kind::Exempt => false,
             Kind::Call => !facts.limits.list.is_empty(),
-            Kind::Watch | Kind::Grant => true,
-        }
+            Kind::Watch | Kind::ResumedWatch | Kind::Grant => true,
+        };
+        counts && !is_nobody(facts, user)
     }
 
-    /// Admits a call, or refuses it.
+    /// Decides on a call that arrives, or whose pause is over.
     pub fn admit(
         &mut self,
         now: Time,
         facts: &Facts,
-        client: &Client,
+        ticket: &mut Ticket,
         demand: &Demand,
-    ) -> Result<Ticket, Refused> {
+    ) -> Decision {
         self.follow(facts);
-        let concerns =
-            |it: &&mut Meter| demand.kind != Kind::Exempt && it.concerns(client, &demand.touches);
-        let (mut fitting, mut reported) = (Vec::new(), None);
-        for meter in self.meters.iter_mut().filter(concerns) {
-            let Err(bound) = meter.check(now, facts, demand) else {
-                fitting.push(meter);
-                continue;
-            };
-            meter.refusals += 1;
-            let text = meter.explain(&bound);
-            if !meter.limit.is_report_only {
-                let delay = meter.delay_refusal(now);
-                return Err(Refused { limit: meter.limit.name.clone(), text, delay });
+        self.leave_queue(ticket);
+        // Authentication may have been enabled during the pause.
+        if is_nobody(facts, &ticket.client.user) {
+            return Decision::Admit { reported: None };
+        }
+        if ticket.number == 0 {
+            self.number += 1;
+            ticket.number = self.number;
+        }
+        let is_permitted = demand.is_permitted(facts, &ticket.client);
+        let touches = if is_permitted { &demand.touches[..] } else { &[] };
+        let rates = self.meters.iter().filter(|meter| meter.has_rate()).count();
+        let meters = self.meters.iter_mut();
+        let mut meters: Vec<_> = meters.filter(|it| it.concerns(&ticket.client, touches)).collect();
+        let queue_bytes_max = WAITING_BYTES_MAX / rates.max(1);
+        if let Some(decision) = hold_back(now, facts, &mut meters, ticket, demand, queue_bytes_max)
+        {
+            return decision;
+        }
+        let mut reported = None;
+        for meter in meters {
+            let shortage = meter.shortage(now, ticket.number).map(|it| it.bound);
+            match meter.exceeded_bound(facts, demand).or(shortage) {
+                None => ticket.shares.push(meter.take(now, facts, demand)),
+                Some(bound) if meter.limit.is_report_only => reported = Some(meter.object(&bound)),
+                // It must not delay the calls of its client, who could not help the interruption.
+                Some(_) => debug_assert_eq!(demand.kind, Kind::ResumedWatch),
             }
-            reported = Some(text);
+            meter.watches += u64::from(demand.kind.is_watch());
         }
-        let pending = fitting.into_iter().map(|it| (it.number, it.take(now, demand))).collect();
-        self.number += 1;
-        if demand.kind == Kind::Watch {
-            self.meters.iter_mut().filter(concerns).for_each(|meter| meter.watches += 1);
-            let touches = demand.touches.iter().map(Touch::shortened).collect();
-            self.watches.insert(self.number, (client.clone(), touches));
+        if demand.kind.is_watch() {
+            let touches = touches.iter().map(Touch::shortened).collect();
+            self.watches.insert(ticket.number, (ticket.client.clone(), touches));
         }
-        let grantee = (demand.kind == Kind::Grant).then(|| client.clone());
-        Ok(Ticket { number: self.number, grantee, pending, reported })
+        Decision::Admit { reported }
     }
 
-    /// Counts the bytes of a response, or of a part of it.
-    pub fn charge(&mut self, now: Time, ticket: &Ticket, bytes: u64) {
-        self.meters_of(ticket).for_each(|(meter, _)| meter.charge(now, bytes));
+    fn leave_queue(&mut self, ticket: &mut Ticket) {
+        let Some(number) = ticket.waits_at.take() else { return };
+        self.meter(number).into_iter().for_each(|meter| meter.dequeue(ticket));
     }
 
-    /// Ends a call, however it went, or a watch. `granted` is the lease that it has got.
-    pub fn finish(&mut self, ticket: Ticket, granted: Option<LeaseId>) {
-        for (meter, bytes) in self.meters_of(&ticket) {
-            meter.pending_bytes -= bytes;
-            meter.pending_grants -= u64::from(ticket.grantee.is_some());
+    /// Counts the bytes of a response, or of a piece of it.
+    pub fn charge(&mut self, now: Time, ticket: &mut Ticket, demand: &Demand, bytes: u64) {
+        for share in &mut ticket.shares {
+            let Some(meter) = self.meter(share.meter) else { continue };
+            meter.charge(now, share, demand, bytes);
         }
+    }
+
+    /// Settles the shares of a call. A watch stays open until it is finished.
+    pub fn settle(&mut self, now: Time, ticket: &mut Ticket, ending: Ending<'_>) {
+        for share in core::mem::take(&mut ticket.shares) {
+            let Some(meter) = self.meter(share.meter) else { continue };
+            meter.settle(now, share, ticket.kind, ending);
+        }
+    }
+
+    /// Ends a call, however it went and also while it waits, or a watch.
+    pub fn finish(&mut self, now: Time, mut ticket: Ticket, ending: Ending<'_>) {
+        self.leave_queue(&mut ticket);
+        self.settle(now, &mut ticket, ending);
         if let Some((client, touches)) = self.watches.remove(&ticket.number) {
             let meters = self.meters.iter_mut().filter(|it| it.concerns(&client, &touches));
             meters.for_each(|meter| meter.watches -= 1);
         }
-        let Some((lease, client)) = granted.zip(ticket.grantee) else { return };
+        let Ending::Granted(lease) = ending else { return };
         for meter in self.meters.iter_mut().filter(|it| it.limit.leases.is_some()) {
             // An earlier lease of another client may have had this ID.
             meter.leases.remove(&lease);
-            meter.leases.extend(meter.concerns(&client, &[]).then_some(lease));
+            meter.leases.extend(meter.concerns(&ticket.client, &[]).then_some(lease));
         }
         if self.leases.len() < OWNED_LEASES_MAX {
-            self.leases.insert(lease, client);
+            self.leases.insert(lease, ticket.client);
         }
     }
 
@@ -161,16 +168,14 @@ impl Limiter {
             stored_bytes: facts.stored_bytes(meter.limit.prefix()),
             watches: meter.watches,
             leases: meter.leases.len() as u64,
-            refusals: meter.refusals,
+            ..meter.status
         };
         self.meters.iter().map(status).collect()
     }
 
-    fn meters_of(&mut self, ticket: &Ticket) -> impl Iterator<Item = (&mut Meter, u64)> {
-        self.meters.iter_mut().filter_map(|meter| {
-            let (_, bytes) = ticket.pending.iter().find(|it| it.0 == meter.number)?;
-            Some((meter, *bytes))
-        })
+    /// Returns `None` if the limit has changed since.
+    fn meter(&mut self, number: u64) -> Option<&mut Meter> {
+        self.meters.iter_mut().find(|meter| meter.number == number)
     }
 
     /// Takes over changed limits. The others keep what they have counted.
@@ -199,4 +204,39 @@ impl Limiter {
         }
         meter
     }
+}
+
+/// Whether authentication will refuse a caller, who must then not use up the limit of its address.
+fn is_nobody(facts: &Facts, user: &str) -> bool {
+    facts.auth.auth_store.is_enabled() && user.is_empty()
+}
+
+/// Returns the decision on a call that one of its meters does not admit now.
+fn hold_back(
+    now: Time,
+    facts: &Facts,
+    meters: &mut [&mut Meter],
+    ticket: &mut Ticket,
+    demand: &Demand,
+    queue_bytes_max: usize,
+) -> Option<Decision> {
+    for meter in meters.iter_mut().filter(|meter| !meter.limit.is_report_only) {
+        if let Some(bound) = meter.exceeded_bound(facts, demand) {
+            return Some(Decision::Refuse(meter.refuse(now, ticket, &bound)));
+        }
+    }
+    let binding = meters.iter_mut().filter(|meter| !meter.limit.is_report_only);
+    let short = binding.filter_map(|meter| Some((meter.shortage(now, ticket.number)?, meter)));
+    let (shortage, meter) = short.max_by_key(|(shortage, _)| shortage.shortest_wait)?;
+    let time_left = ticket.waits_until.since(now);
+    let has_hope = demand.kind == Kind::ResumedWatch || shortage.shortest_wait <= time_left;
+    if has_hope && !time_left.is_zero() && meter.queued_bytes + ticket.bytes <= queue_bytes_max {
+        meter.enqueue(ticket);
+        let pause = shortage.expected_wait.clamp(PAUSE_MIN, PAUSE_MAX).min(time_left);
+        return Some(Decision::Wait { limit: meter.limit.name.clone(), pause });
+    }
+    if demand.kind == Kind::ResumedWatch {
+        return None;
+    }
+    Some(Decision::Refuse(meter.refuse(now, ticket, &shortage.bound)))
 }

@@ -1,158 +1,282 @@
 //! One limit at one member: how much of it is used, and whether a call fits.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use quorate_proto::usage::Limit;
+use quorate_proto::usage::{Limit, LimitStatus};
 
+use super::clean_up::CleanUp;
 use super::network::Network;
-use super::{Client, Demand, Kind, Touch};
+use super::rate::Rate;
+use super::{Client, Demand, Ending, Kind, Refused, Ticket, Touch};
 use crate::ids::LeaseId;
 use crate::member::Facts;
 use crate::time::{Duration, Time};
 
-/// A rate that was not used can be saved up for so long.
-const BURST: Duration = Duration::from_secs(1);
-/// The longest time for which large responses use up a rate in advance.
-const DEBT_MAX: Duration = Duration::from_secs(3_600);
 /// Refusals beyond this rate are delayed: a client in a loop would cost as much as before.
 const PROMPT_REFUSALS_PER_SECOND: u64 = 5;
 const REFUSAL_DELAY: Duration = Duration::from_secs(1);
+/// It is shorter, because the other watches of the stream wait behind a refusal.
+const WATCH_REFUSAL_DELAY: Duration = Duration::from_millis(200);
 
-/// The time up to which a rate is used up.
-#[derive(Clone, Copy, Debug, Default)]
-struct Rate(Time);
-
-impl Rate {
-    fn after(self, now: Time, amount: u64, per_second: u64) -> Self {
-        let nanos = (u128::from(amount) * 1_000_000_000).checked_div(per_second.into());
-        let debt = self.0.since(now).as_nanos() + nanos.unwrap_or(DEBT_MAX.as_nanos());
-        Self(now + Duration::from_nanos(debt.min(DEBT_MAX.as_nanos()) as u64))
-    }
-
-    /// Whether one more call or byte fits. The size of a response is known only afterwards.
-    fn has_room(self, now: Time, per_second: u64) -> bool {
-        self.after(now, 1, per_second).0 <= now + BURST
-    }
-}
-
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Meter {
     /// Tells it from an earlier limit of the same name, whose calls may still be under way.
     pub(super) number: u64,
     pub(super) limit: Limit,
     network: Option<Network>,
-    calls: Rate,
-    bytes: Rate,
+    calls: Option<Rate>,
+    bytes: Option<Rate>,
     prompt_refusals: Rate,
-    pub(super) refusals: u64,
+    /// The tickets of the calls that wait for its rates, in order, and their memory.
+    queue: VecDeque<u64>,
+    pub(super) queued_bytes: usize,
+    /// The bytes of the last call. They stand for those of each call that waits.
+    usual_bytes: u64,
     pub(super) watches: u64,
     /// Kept only if leases are bounded. Some may have ended.
     pub(super) leases: BTreeSet<LeaseId>,
-    /// The grants and the bytes of puts that are admitted, but not answered yet.
-    pub(super) pending_grants: u64,
-    pub(super) pending_bytes: u64,
+    pending: Pending,
+    clean_up: CleanUp,
+    /// Its counters.
+    pub(super) status: LimitStatus,
+}
+
+/// The sum of the shares of calls that are admitted, but not answered yet.
+#[derive(Debug, Default)]
+struct Pending {
+    calls: u64,
+    grants: u64,
+    put_bytes: u64,
+    leases: BTreeMap<LeaseId, u64>,
+}
+
+/// What an admitted call holds of one meter.
+#[derive(Debug)]
+pub(super) struct Share {
+    pub(super) meter: u64,
+    put_bytes: u64,
+    read_bytes: u64,
+    leases: BTreeSet<LeaseId>,
+    is_beyond_stored_bytes: bool,
+}
+
+/// A rate that has no room for a call yet.
+pub(super) struct Shortage {
+    pub(super) bound: String,
+    pub(super) expected_wait: Duration,
+    /// The wait if all calls that are under way give their shares back.
+    pub(super) shortest_wait: Duration,
 }
 
 impl Meter {
     pub(super) fn new(number: u64, limit: &Limit) -> Self {
-        let network = Network::parse(limit.address());
-        Self { number, limit: limit.clone(), network, ..Self::default() }
+        Self {
+            number,
+            limit: limit.clone(),
+            network: Network::parse(limit.address()),
+            calls: limit.calls_per_second.map(Rate::new),
+            bytes: limit.bytes_per_second.map(Rate::new),
+            prompt_refusals: Rate::new(PROMPT_REFUSALS_PER_SECOND),
+            queue: VecDeque::new(),
+            queued_bytes: 0,
+            usual_bytes: 0,
+            watches: 0,
+            leases: BTreeSet::new(),
+            pending: Pending::default(),
+            clean_up: CleanUp::default(),
+            status: LimitStatus::default(),
+        }
     }
 
+    pub(super) const fn has_rate(&self) -> bool {
+        self.calls.is_some() || self.bytes.is_some()
+    }
+
+    /// `touches` are empty for a call that its user may not make, so that no prefix pays for it.
     pub(super) fn concerns(&self, client: &Client, touches: &[Touch]) -> bool {
         let Limit { user, address, prefix, .. } = &self.limit;
         let is_inside = self.network.zip(client.address).is_some_and(|(net, it)| net.contains(it));
         user.as_ref().is_none_or(|user| **user == *client.user)
             && (address.is_none() || is_inside)
-            && prefix.as_ref().is_none_or(|prefix| touches.iter().any(|it| it.overlaps(prefix)))
+            && prefix.as_ref().is_none_or(|prefix| touches.iter().any(|it| it.is_inside(prefix)))
     }
 
-    /// The error says which bound the call would exceed.
-    pub(super) fn check(
-        &mut self,
-        now: Time,
-        facts: &Facts,
-        demand: &Demand,
-    ) -> Result<(), String> {
-        let limit = &self.limit;
-        if let Some(most) = limit.stored_bytes
-            && let added @ 1.. = demand.put_bytes(limit.prefix())
-            && facts.stored_bytes(limit.prefix()) + self.pending_bytes + added > most
+    /// Returns the bound that a call would exceed, if it is one for which waiting does not help.
+    pub(super) fn exceeded_bound(&mut self, facts: &Facts, demand: &Demand) -> Option<String> {
+        if let Some(most) = self.exceeded_stored_bytes(facts, demand)
+            && !demand.rewrite.as_ref().is_some_and(|it| self.clean_up.allows(it))
         {
-            return Err(format!("{most} stored bytes, history included,"));
+            return Some(format!("{most} stored bytes, history included,"));
         }
-        if let Some(most) = limit.calls_per_second.filter(|it| !self.calls.has_room(now, *it)) {
-            return Err(format!("{most} calls a second"));
-        }
-        if let Some(most) = limit.bytes_per_second.filter(|it| !self.bytes.has_room(now, *it)) {
-            return Err(format!("{most} bytes a second"));
-        }
-        if let Some(most) = limit.watches.filter(|_| demand.kind == Kind::Watch)
+        if let Some(most) = self.limit.watches.filter(|_| demand.kind.is_watch())
             && self.watches >= most
         {
-            return Err(format!("{most} watches"));
+            return Some(format!("{most} watches"));
         }
-        if let Some(most) = limit.leases
-            && !self.has_room_for_leases(facts, demand, most)
-        {
-            return Err(format!("{most} leases"));
-        }
-        Ok(())
+        let most = self.limit.leases?;
+        (!self.has_room_for_leases(facts, demand, most)).then(|| format!("{most} leases"))
+    }
+
+    fn exceeded_stored_bytes(&self, facts: &Facts, demand: &Demand) -> Option<u64> {
+        let (most, prefix) = (self.limit.stored_bytes?, self.limit.prefix());
+        let added = demand.put_bytes(prefix);
+        let stored = facts.stored_bytes(prefix) + self.pending.put_bytes;
+        (added > 0 && stored + added > most).then_some(most)
     }
 
     fn has_room_for_leases(&mut self, facts: &Facts, demand: &Demand, most: u64) -> bool {
-        let added = self.new_leases(demand).len() as u64 + u64::from(demand.kind == Kind::Grant);
-        let fits = |this: &Self| this.leases.len() as u64 + this.pending_grants + added <= most;
-        if added == 0 || fits(self) {
+        let is_counted = |id: &_| self.leases.contains(id) || self.pending.leases.contains_key(id);
+        let new = self.leases_of(demand).into_iter().filter(|id| !is_counted(id)).count();
+        let added = new as u64 + u64::from(demand.kind == Kind::Grant);
+        if added == 0 || self.count_leases() + added <= most {
             return true;
         }
         self.forget_ended_leases(facts);
-        fits(self)
+        self.count_leases() + added <= most
     }
 
-    /// The leases that a call is the first to use below the prefix.
-    fn new_leases(&self, demand: &Demand) -> BTreeSet<LeaseId> {
+    fn count_leases(&self) -> u64 {
+        let pending = self.pending.leases.keys().filter(|id| !self.leases.contains(id));
+        (self.leases.len() + pending.count()) as u64 + self.pending.grants
+    }
+
+    /// The leases with which a call puts keys below the prefix, if those are bounded.
+    fn leases_of(&self, demand: &Demand) -> BTreeSet<LeaseId> {
         let prefix = self.limit.prefix.iter().filter(|_| self.limit.leases.is_some());
-        prefix.flat_map(|it| demand.leases(it)).filter(|id| !self.leases.contains(id)).collect()
+        let puts = prefix.flat_map(|prefix| demand.puts_below(prefix));
+        puts.filter(|put| put.lease != 0).map(|put| LeaseId(put.lease)).collect()
     }
 
     pub(super) fn forget_ended_leases(&mut self, facts: &Facts) {
         self.leases.retain(|id| facts.lease_ids.contains(*id));
     }
 
-    /// Counts a call that fits. Returns the bytes that are pending for it.
-    pub(super) fn take(&mut self, now: Time, demand: &Demand) -> u64 {
-        if let Some(per_second) = self.limit.calls_per_second {
-            self.calls = self.calls.after(now, 1, per_second);
-        }
-        let bytes = demand.put_bytes(self.limit.prefix());
-        self.charge(now, bytes);
-        self.leases.extend(self.new_leases(demand));
-        self.pending_grants += u64::from(demand.kind == Kind::Grant);
-        self.pending_bytes += bytes;
-        bytes
+    /// Returns the rate that lacks room for this ticket and for those that wait before it.
+    pub(super) fn shortage(&self, now: Time, ticket: u64) -> Option<Shortage> {
+        let ahead = self.queue.partition_point(|waiting| *waiting < ticket) as u64;
+        // The size of a response is known only afterwards, so a call needs room for one byte.
+        let expected_bytes = ahead.saturating_mul(self.usual_bytes).saturating_add(1);
+        let needs = [
+            (self.calls, "calls", ahead + 1, ahead + 1, self.pending.calls),
+            (self.bytes, "bytes", expected_bytes, 1, self.pending.put_bytes),
+        ];
+        let shortages = needs.into_iter().filter_map(|(rate, unit, expected, least, pending)| {
+            let rate = rate?;
+            let (mut expected_wait, mut shortest_wait) = (Duration::MAX, Duration::MAX);
+            if rate.per_second > 0 {
+                expected_wait = Some(rate.wait(now, expected)).filter(|it| !it.is_zero())?;
+                shortest_wait = rate.wait(now, least).saturating_sub(rate.cost(pending));
+            }
+            let bound = format!("{} {unit} a second", rate.per_second);
+            Some(Shortage { bound, expected_wait, shortest_wait })
+        });
+        shortages.max_by_key(|shortage| shortage.shortest_wait)
     }
 
-    pub(super) fn charge(&mut self, now: Time, bytes: u64) {
-        if let Some(per_second) = self.limit.bytes_per_second {
-            self.bytes = self.bytes.after(now, bytes, per_second);
+    pub(super) fn enqueue(&mut self, ticket: &mut Ticket) {
+        let place = self.queue.partition_point(|waiting| *waiting < ticket.number);
+        self.queue.insert(place, ticket.number);
+        self.queued_bytes += ticket.bytes;
+        self.status.delays += u64::from(!ticket.has_waited);
+        ticket.waits_at = Some(self.number);
+        ticket.has_waited = true;
+    }
+
+    pub(super) fn dequeue(&mut self, ticket: &Ticket) {
+        let place = self.queue.binary_search(&ticket.number);
+        debug_assert!(place.is_ok(), "{ticket:?} is not in its queue");
+        place.ok().and_then(|place| self.queue.remove(place));
+        self.queued_bytes -= ticket.bytes;
+    }
+
+    /// Sets aside the most that a call can use.
+    pub(super) fn take(&mut self, now: Time, facts: &Facts, demand: &Demand) -> Share {
+        let share = Share {
+            meter: self.number,
+            put_bytes: demand.put_bytes(self.limit.prefix()),
+            read_bytes: 0,
+            leases: self.leases_of(demand),
+            is_beyond_stored_bytes: self.exceeded_stored_bytes(facts, demand).is_some(),
+        };
+        self.calls.iter_mut().for_each(|rate| rate.take(now, 1));
+        self.bytes.iter_mut().for_each(|rate| rate.take(now, share.put_bytes));
+        self.pending.calls += 1;
+        self.pending.grants += u64::from(demand.kind == Kind::Grant);
+        self.pending.put_bytes += share.put_bytes;
+        share.leases.iter().for_each(|id| *self.pending.leases.entry(*id).or_default() += 1);
+        share
+    }
+
+    /// Counts a response, or a piece of it. A prefix pays only for its own part of a transaction.
+    pub(super) fn charge(&mut self, now: Time, share: &mut Share, demand: &Demand, bytes: u64) {
+        let bytes = match self.limit.prefix.as_ref().filter(|_| demand.nested.is_some()) {
+            Some(prefix) => own_touches(demand, prefix).map(|touch| touch.read_bytes).sum(),
+            None => bytes,
+        };
+        share.read_bytes += bytes;
+        if let Some(rate) = &mut self.bytes {
+            rate.take(now, bytes);
+            rate.bound_debt(now, self.pending.put_bytes);
         }
     }
 
-    /// Returns how long the error of a refusal is held back.
-    pub(super) fn delay_refusal(&mut self, now: Time) -> Duration {
-        if !self.prompt_refusals.has_room(now, PROMPT_REFUSALS_PER_SECOND) {
-            return REFUSAL_DELAY;
+    /// Keeps what a call has used of its share, and gives the rest back.
+    pub(super) fn settle(&mut self, now: Time, share: Share, kind: Kind, ending: Ending<'_>) {
+        self.release(&share, kind);
+        let (calls, put_bytes, leases) = match (&self.limit.prefix, ending) {
+            (Some(_), Ending::Failed) => (0, 0, BTreeSet::new()),
+            (Some(prefix), Ending::Done(demand)) => {
+                let has_run = own_touches(demand, prefix).next().is_some();
+                (u64::from(has_run), demand.put_bytes(prefix), self.leases_of(demand))
+            }
+            // A user or an address pays for all that it sends.
+            _ => (1, share.put_bytes, share.leases),
+        };
+        self.calls.iter_mut().for_each(|rate| rate.correct(1, calls));
+        if let Some(rate) = &mut self.bytes {
+            rate.correct(share.put_bytes, put_bytes);
+            rate.bound_debt(now, self.pending.put_bytes);
         }
-        self.prompt_refusals = self.prompt_refusals.after(now, 1, PROMPT_REFUSALS_PER_SECOND);
-        Duration::ZERO
+        self.leases.extend(leases);
+        self.usual_bytes = put_bytes + share.read_bytes;
+        self.status.calls += calls;
+        self.status.bytes += self.usual_bytes;
+        match ending {
+            _ if put_bytes == 0 => {}
+            _ if !share.is_beyond_stored_bytes => self.clean_up.forget(),
+            Ending::Done(Demand { rewrite: Some(it), .. }) => self.clean_up.count(&it.key),
+            _ => {}
+        }
     }
 
-    /// Names the limit and its bound for a client.
-    pub(super) fn explain(&self, bound: &str) -> String {
+    fn release(&mut self, share: &Share, kind: Kind) {
+        self.pending.calls -= 1;
+        self.pending.grants -= u64::from(kind == Kind::Grant);
+        self.pending.put_bytes -= share.put_bytes;
+        for id in &share.leases {
+            let calls = self.pending.leases.remove(id).unwrap_or(0);
+            self.pending.leases.extend((calls > 1).then(|| (*id, calls - 1)));
+        }
+    }
+
+    pub(super) fn refuse(&mut self, now: Time, ticket: &Ticket, bound: &str) -> Refused {
+        let mut delay = match ticket.kind.is_watch() {
+            true => WATCH_REFUSAL_DELAY,
+            false => REFUSAL_DELAY.min(ticket.waits_until.since(now)),
+        };
+        if self.prompt_refusals.wait(now, 1).is_zero() {
+            self.prompt_refusals.take(now, 1);
+            delay = Duration::ZERO;
+        }
+        Refused { limit: self.limit.name.clone(), text: self.object(bound), delay }
+    }
+
+    /// Counts a refusal, and names the limit and its bound for a client.
+    pub(super) fn object(&mut self, bound: &str) -> String {
+        self.status.refusals += 1;
         let Limit { name, user, address, prefix, .. } = &self.limit;
         let scopes = [
             user.as_ref().map(|user| format!("user {user:?}")),
@@ -162,4 +286,9 @@ impl Meter {
         let scope = scopes.into_iter().flatten().collect::<Vec<_>>().join(" and ");
         format!("quorate: limit \"{name}\" is reached: it allows {bound} for {scope}")
     }
+}
+
+/// The comparisons and operations inside a prefix that have run.
+fn own_touches<'a>(demand: &'a Demand, prefix: &'a [u8]) -> impl Iterator<Item = &'a Touch> {
+    demand.touches.iter().filter(|touch| !touch.is_skipped && touch.is_inside(prefix))
 }

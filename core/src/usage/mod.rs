@@ -1,29 +1,36 @@
-//! Measures the use of the store, and decides which calls the limits refuse.
+//! Measures the use of the store, and decides which calls the limits delay or refuse.
 //!
 //! ```text
 //!   view --prefixes--> sizes by prefix        operator --Limits::changed--> State --> log
 //!                                                                             | facts
 //!   call --Demand--> Limiter --Ticket--> served as without limits --> finish  v
-//!                       '----Refused: names the limit                      Limiter
+//!                     |  '---Wait: asks again after a pause                Limiter
+//!                     '------Refuse: names the limit
 //! ```
 //!
 //! Reads never reach `State`, so a shell keeps the [`Limiter`], and asks it before each call.
 
 mod change;
+mod clean_up;
 mod demand;
 mod limiter;
 mod meter;
 mod network;
 mod prefix_tree;
 mod prefix_uses;
+mod rate;
 mod report;
 #[cfg(test)]
 mod tests;
+mod ticket;
+mod transaction;
 
 pub use demand::{Access, Client, Demand, Kind, Touch};
-pub use limiter::{Held, Limiter, Refused, Ticket};
+pub use limiter::{Held, Limiter};
 pub use prefix_uses::PrefixUses;
 pub use report::{ROWS_MAX, prefixes, share};
+pub use ticket::{Decision, Ending, Refused, Ticket};
+pub use transaction::Part;
 
 /// The longest prefix that is limited, or whose use is counted apart.
 const PREFIX_BYTES_MAX: usize = 256;

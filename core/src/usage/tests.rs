@@ -1,3 +1,5 @@
+mod limiter;
+
 use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -5,127 +7,23 @@ use alloc::{format, vec};
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::etcdserverpb::request_op::Request as Operation;
 use quorate_proto::usage::limits_request::Change;
 use quorate_proto::usage::{Limit, PrefixesRequest};
 
 use super::network::Network;
 use super::*;
 use crate::ids::LeaseId;
-use crate::input::Request;
-use crate::member::{Facts, Limits};
+use crate::member::Limits;
 use crate::mvcc::Mvcc;
 use crate::rng::mix;
 use crate::storage::Rows;
-use crate::time::{Duration, Time};
 
 fn put_request(key: &str, bytes: usize) -> pb::PutRequest {
     pb::PutRequest { key: key.to_string().into(), value: vec![0; bytes].into(), ..<_>::default() }
 }
 
-fn put(key: &str, bytes: usize) -> Demand {
-    Demand::of_request(&Request::Put(put_request(key, bytes)))
-}
-
 fn for_user() -> Limit {
     Limit { name: "a".into(), user: Some("app".into()), ..Limit::default() }
-}
-
-fn for_prefix() -> Limit {
-    Limit { name: "a".into(), prefix: Some("a/".into()), ..Limit::default() }
-}
-
-#[derive(Default)]
-struct Member {
-    facts: Facts,
-    limiter: Limiter,
-    now: Time,
-}
-
-impl Member {
-    fn set(&mut self, limit: Limit) {
-        let next = self.facts.limits.changed(&Change::Set(limit), &[]).unwrap().unwrap();
-        self.facts.limits = Arc::new(Limits { version: next.version + 1, ..next });
-    }
-
-    fn admit(&mut self, user: &str, demand: &Demand) -> Result<Ticket, Refused> {
-        let client = Client { user: user.into(), ..Client::default() };
-        self.limiter.admit(self.now, &self.facts, &client, demand)
-    }
-
-    fn admitted_of_20(&mut self, user: &str, demand: &Demand) -> usize {
-        (0..20).filter(|_| self.admit(user, demand).is_ok()).count()
-    }
-}
-
-#[test]
-fn rate_of_calls_holds_only_for_its_user_and_delays_frequent_refusals() {
-    let (mut member, call) = (Member::default(), put("k", 1));
-    member.set(Limit { calls_per_second: Some(3), ..for_user() });
-    assert_eq!([member.admitted_of_20("app", &call), member.admitted_of_20("b", &call)], [3, 20]);
-    let refused = member.admit("app", &call).unwrap_err();
-    let text = r#"quorate: limit "a" is reached: it allows 3 calls a second for user "app""#;
-    assert_eq!((&*refused.text, refused.delay), (text, Duration::from_secs(1)));
-    member.now += Duration::from_secs(60);
-    assert_eq!(member.admitted_of_20("app", &call), 3);
-    member.set(Limit { calls_per_second: Some(0), is_report_only: true, ..for_user() });
-    assert!(member.admit("app", &call).unwrap().reported.is_some());
-}
-
-#[test]
-fn large_response_uses_up_the_rate_of_later_seconds() {
-    let (mut member, list) = (Member::default(), Demand::of_range(&<_>::default()));
-    member.set(Limit { bytes_per_second: Some(100), ..for_user() });
-    let ticket = member.admit("app", &list).unwrap();
-    member.limiter.charge(member.now, &ticket, 1_000);
-    member.now += Duration::from_secs(9);
-    assert!(member.admit("app", &list).is_err());
-    member.now += Duration::from_secs(1);
-    assert!(member.admit("app", &list).is_ok());
-}
-
-#[test]
-fn puts_that_are_under_way_count_as_stored() {
-    let mut member = Member::default();
-    member.set(Limit { stored_bytes: Some(100), ..for_prefix() });
-    member.facts.prefix_sizes = vec![("a/".into(), 40)];
-    let first = member.admit("", &put("a/1", 47)).unwrap();
-    assert_eq!(member.admitted_of_20("", &put("a/2", 2)), 2);
-    assert_eq!(member.admitted_of_20("", &put("b", 200)), 20);
-    member.limiter.finish(first, None);
-    assert_eq!(member.admitted_of_20("", &put("a/2", 2)), 10);
-}
-
-#[test]
-fn only_transactions_that_just_delete_are_exempt() {
-    let mut member = Member::default();
-    member.set(Limit { calls_per_second: Some(0), ..for_user() });
-    let range = |end: &'static str| pb::RangeRequest { range_end: end.into(), ..<_>::default() };
-    for (other, is_admitted) in [
-        (Operation::RequestRange(range("")), true),
-        (Operation::RequestRange(range("z")), false),
-        (Operation::RequestPut(put_request("k", 1)), false),
-    ] {
-        let [success, failure] = [Operation::RequestDeleteRange(<_>::default()), other]
-            .map(|it| vec![pb::RequestOp { request: Some(it) }]);
-        let demand = Demand::of_txn(&pb::TxnRequest { success, failure, ..<_>::default() });
-        assert_eq!(member.admit("app", &demand).is_ok(), is_admitted, "{demand:?}");
-    }
-}
-
-#[test]
-fn watches_and_leases_count_from_before_their_limit_until_they_end() {
-    let mut member = Member::default();
-    let watch = Demand::of_watch(&<_>::default());
-    let grant = Demand::of_request(&Request::LeaseGrant(<_>::default()));
-    let [open, granted] = [&watch, &grant].map(|it| member.admit("app", it).unwrap());
-    member.facts.lease_ids.set(LeaseId(7), true);
-    member.limiter.finish(granted, Some(LeaseId(7)));
-    member.set(Limit { watches: Some(3), leases: Some(4), ..for_user() });
-    assert_eq!([&watch, &grant].map(|it| member.admitted_of_20("app", it)), [2, 3]);
-    member.limiter.finish(open, None);
-    member.facts.lease_ids.set(LeaseId(7), false);
-    assert_eq!([&watch, &grant].map(|it| member.admitted_of_20("app", it)), [1, 1]);
 }
 
 #[test]

@@ -46,6 +46,7 @@ use super::operator::Operator;
 use super::plan::{Plan, Setup, Shape};
 use super::queue::Class;
 use super::rng::{Purpose, Rng};
+pub(super) use admission::Waiter;
 use locker::Locker;
 pub(super) use watcher::Watcher;
 pub(super) use worker::{LeaseClient, Worker};
@@ -358,12 +359,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         {
             return self.answer(node, *call, Outcome::Refused(refusal));
         }
-        if let ToMember::Call(call, operation) = &message
-            && let Err(refusal) = self.admit_call(client, node, *call, operation)
-        {
-            return self.answer(node, *call, Outcome::Refused(refusal));
+        match message {
+            ToMember::Call(call, operation) => self.admit_call(client, node, call, operation),
+            other => self.serve(client, node, other),
         }
-        self.serve(client, node, message);
     }
 
     fn serve(&mut self, client: usize, node: usize, message: ToMember) {
@@ -389,10 +388,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             ToMember::Open(stream, frame_bytes_max) => {
                 self.give_state(node, StateInput::StreamOpened { stream, frame_bytes_max });
             }
-            ToMember::Watch(stream, message) => {
-                let who = self.admit_watch(client, node, stream, &message);
-                self.give_state(node, StateInput::StreamMessage { stream, who, message });
-            }
+            ToMember::Watch(stream, message) => self.admit_message(client, node, stream, message),
             ToMember::Close(stream) => self.close_at_member(node, stream),
         }
     }

@@ -327,6 +327,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             Event::Backup(node, boot, event) => self.step_backup(node, boot, *event),
             Event::Upkeep => self.keep_up(),
             Event::Repeat(call, operation) => self.repeat(call, *operation),
+            Event::Readmit(node, boot, waiter) if !self.is_stale(node, boot) => {
+                self.readmit(node, waiter);
+            }
             Event::GiveUp(call) => self.give_up(call),
             Event::Heal => self.heal(),
             Event::CheckLiveness => self.check_liveness(),

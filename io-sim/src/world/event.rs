@@ -4,7 +4,7 @@ use quorate_core::ids::MemberId;
 use quorate_core::member::ReplicaInput;
 
 use super::backups::BackupEvent;
-use super::client::{ToClient, ToMember};
+use super::client::{ToClient, ToMember, Waiter};
 use super::delivery::MessageInFlight;
 use super::disk::DiskOperation;
 use super::exchanges::Exchange;
@@ -75,6 +75,8 @@ pub(super) enum Event {
     GiveUp(u64),
     /// A client repeats a call that was sent away.
     Repeat(CallId, Box<Operation>),
+    /// A member asks its limits again about something that waits.
+    Readmit(usize, u64, Waiter),
     /// Faults end within the quorum.
     Heal,
     /// Check whether everything due has happened.

@@ -102,7 +102,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.end_stream(node, stream);
             }
             StateOutput::Stream { stream, mut frame } => {
-                self.charge_frame(node, stream, &mut frame);
+                self.follow_frame(node, stream, &mut frame);
                 self.pass_on(node, stream, ToClient::Frame { stream, frame });
             }
             StateOutput::Publish(view) => self.publish(node, view),

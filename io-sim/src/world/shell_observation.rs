@@ -13,7 +13,7 @@ use quorate_proto::etcdserverpb::WatchCreateRequest;
 use quorate_proto::raftpb::ConfChange;
 use quorate_proto::usage::limits_request::Change;
 
-use super::observe::{CallId, ClientId, Operation, Sent};
+use super::observe::{CallId, ClientId, Operation, Outcome, Sent};
 #[cfg(not(feature = "internal"))]
 use super::troubles::{Timing, Trouble};
 #[cfg(feature = "internal")]
@@ -181,7 +181,7 @@ pub enum ShellObservation<'a> {
     },
     /// A member has compared a call or a new watch with its limits.
     Admission(&'a Admission<'a>),
-    /// A member sends a response or a frame for something that it has admitted.
+    /// A member sends the response to a call that it has admitted.
     Charged {
         /// The member.
         member: MemberId,
@@ -192,7 +192,7 @@ pub enum ShellObservation<'a> {
         /// The size.
         bytes: u64,
     },
-    /// A call or a watch that a member has admitted is over.
+    /// A call or a watch that a member has admitted, or has let wait, is over.
     AdmissionEnded {
         /// The member.
         member: MemberId,
@@ -268,6 +268,18 @@ pub enum ShellObservation<'a> {
         /// Since when no sound message, sync or turn was under way; the present time if one is.
         idle_since: Time,
     },
+    /// A call that a member's limits have seen has an outcome there.
+    #[non_exhaustive]
+    Served {
+        /// The member.
+        member: MemberId,
+        /// Its clock.
+        clock: Time,
+        /// The number of the admission.
+        number: u64,
+        /// The outcome.
+        outcome: &'a Outcome,
+    },
 }
 
 /// A decision by the limits for clients.
@@ -278,7 +290,7 @@ pub struct Admission<'a> {
     pub facts: &'a Facts,
     /// Its clock.
     pub clock: Time,
-    /// Counts the decisions since the member's start.
+    /// Counts the calls and watches since the member's start. One that waits keeps its number.
     pub number: u64,
     /// The client's user; may be empty.
     pub user: &'a str,
@@ -288,6 +300,12 @@ pub struct Admission<'a> {
     pub asked: Asked<'a>,
     /// The name of the limit that refuses it, if one does.
     pub refused_by: Option<&'a str>,
+    /// The name of the limit for which it waits, if it does.
+    pub waits_for: Option<&'a str>,
+    /// The time for which its client waits from its arrival on, if the member knows that.
+    pub timeout: Option<Duration>,
+    /// The keys whose values it keeps, with the sizes of their records at the member.
+    pub kept_bytes: &'a [(Bytes, u64)],
 }
 
 /// A request that limits may refuse.

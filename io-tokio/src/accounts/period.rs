@@ -28,8 +28,8 @@ pub(crate) struct CallFigures<'a> {
     /// Its written bytes are taken from the touches.
     pub(crate) load: Load,
     pub(crate) touches: &'a [Touch],
-    /// The branch whose writes were made; `None` if none were.
-    pub(crate) branch: Option<bool>,
+    /// Whether the writes were made, except those that a transaction has skipped.
+    pub(crate) is_done: bool,
     pub(crate) refusal: &'a str,
 }
 
@@ -60,7 +60,7 @@ impl Account {
 impl Period {
     pub(super) fn count(&mut self, origin: &Origin, call: &CallFigures<'_>) {
         let (mut load, mut main) = (call.load, call.touches.last());
-        let is_made = |it: &&Touch| call.branch == it.branch.or(Some(true));
+        let is_made = |it: &&Touch| call.is_done && !it.is_skipped;
         for write in call.touches.iter().filter(|it| it.access != Access::Read).filter(is_made) {
             self.writes.add(write.prefix(), 1, write.bytes);
             load.written_bytes += write.bytes;

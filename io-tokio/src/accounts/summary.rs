@@ -90,5 +90,8 @@ pub(crate) fn merge_limits(own: &mut [LimitStatus], others: &[LimitStatus]) {
         status.watches = status.watches.max(other.watches);
         status.leases = status.leases.max(other.leases);
         status.refusals = status.refusals.saturating_add(other.refusals);
+        status.delays = status.delays.saturating_add(other.delays);
+        status.calls = status.calls.saturating_add(other.calls);
+        status.bytes = status.bytes.saturating_add(other.bytes);
     }
 }

@@ -8,7 +8,7 @@ fn put(accounts: &Accounts, (host, port): (u32, u16), key: String) {
     let address = Some((Ipv4Addr::from_bits(host), port).into());
     let touches = &[Touch { key: key.into(), access: Access::Put, bytes: 10, ..Touch::default() }];
     let load = Load { calls: 1, ..Load::default() };
-    let call = CallFigures { load, touches, branch: Some(true), refusal: "" };
+    let call = CallFigures { load, touches, is_done: true, refusal: "" };
     accounts.count(&Origin { address, ..Origin::default() }, &call);
 }
 

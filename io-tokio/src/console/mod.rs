@@ -49,7 +49,7 @@ use tonic::body::Body;
 use crate::gateway::{Gateway, refusal};
 use crate::grpc::Services;
 use crate::http::{Hosts, authority_of, host_of};
-use crate::transport::{CertifiedName, IsSecure};
+use crate::transport::IsSecure;
 use samples::Samples;
 use usage::UsageList;
 
@@ -193,12 +193,11 @@ impl Console {
         list.get().await.map_err(Status::unavailable)
     }
 
-    /// Passes a call to the gateway. The client certificate's name is removed: only the login
-    /// counts.
+    /// Passes a call to the gateway. Only the login gives permissions, whatever the client's
+    /// certificate says.
     async fn pass_on(&self, path: &'static str, mut request: Request<Incoming>) -> Response<Body> {
-        request.extensions_mut().remove::<CertifiedName>();
         *request.uri_mut() = http::Uri::from_static(path);
-        self.0.gateway.answer(request).await
+        self.0.gateway.answer_call(request).await
     }
 }
 

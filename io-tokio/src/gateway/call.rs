@@ -5,13 +5,12 @@ use futures_core::Stream;
 use futures_util::{StreamExt as _, stream};
 use http::HeaderMap;
 use tonic::client::Grpc;
-use tonic::metadata::MetadataMap;
-use tonic::{Request, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use super::convert::Converter;
 use super::routes::Route;
 use super::shapes::Shape;
-use super::{Gateway, json, reply};
+use super::{Caller, Gateway, json, reply};
 use crate::grpc::AsBytes;
 use crate::grpc::reply_memory::HeldReservation;
 
@@ -55,15 +54,14 @@ impl Gateway {
     pub(super) async fn call<S>(
         &self,
         route: &Route,
-        metadata: MetadataMap,
+        caller: Caller,
         messages: S,
     ) -> Result<Answers, Refused>
     where
         S: Stream<Item = Bytes> + Send + 'static,
     {
-        let converter = self.converter(&metadata);
-        let mut request = Request::new(messages);
-        *request.metadata_mut() = metadata;
+        let converter = self.converter(&caller.metadata);
+        let request = caller.request(messages);
         let mut stub = Grpc::new(self.0.services.clone()).max_decoding_message_size(usize::MAX);
         let answer = stub.streaming(request, route.path.clone(), AsBytes).await;
         let answer = answer.map_err(|status| route.refused(status))?;

@@ -45,13 +45,13 @@ use std::sync::Arc;
 
 use futures_util::{future, stream};
 use http::header::{AUTHORIZATION, USER_AGENT};
-use http::{HeaderMap, HeaderName, Method, Request, Response};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response};
 use hyper::body::Incoming;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
-use crate::grpc::Services;
+use crate::grpc::{FROM_GATEWAY, Services};
 use crate::transport::{CertifiedName, InputEnd};
 use call::{Answers, Refused};
 use convert::Converter;
@@ -90,9 +90,14 @@ impl Gateway {
         if self.is_misnamed(&request) {
             return reply::misnamed();
         }
-        if let Some(answer) = websocket::accept(self, &mut request) {
-            return answer;
+        match websocket::accept(self, &mut request) {
+            Some(answer) => answer,
+            None => self.answer_call(request).await,
         }
+    }
+
+    /// Answers a POST. The name in its client's certificate gives no permission, so it may have one.
+    pub(crate) async fn answer_call(&self, request: Request<Incoming>) -> Response<Body> {
         match self.answer_post(request).await {
             Ok(answer) => answer,
             Err(refused)
@@ -137,20 +142,20 @@ impl Gateway {
         route: &'static Route,
         request: Request<Incoming>,
     ) -> Result<Answers, Refused> {
-        let metadata = metadata(request.headers());
+        let caller = Caller::of(&request);
         let body = request.into_body();
         let bytes_max = self.0.json_bytes_max;
-        let converter = self.converter(&metadata);
+        let converter = self.converter(&caller.metadata);
         let arrival = self.0.services.arrival();
         if route.is_client_streaming {
             let messages =
                 input::messages(input::pieces(body), route.takes, converter, bytes_max, arrival);
-            return Box::pin(self.call(route, metadata, messages)).await;
+            return Box::pin(self.call(route, caller, messages)).await;
         }
         let text = input::read_all(body, bytes_max, arrival).await?;
         let message = converter.read(route.takes, text).await?;
         // Boxed, so that a body that never arrives does not hold the memory of a call.
-        Box::pin(self.call(route, metadata, stream::iter([message]))).await
+        Box::pin(self.call(route, caller, stream::iter([message]))).await
     }
 
     /// The converter for the messages of a call with this metadata.
@@ -161,6 +166,28 @@ impl Gateway {
 
 fn find(path: &str) -> Result<&'static Route, Status> {
     routes::find(path).ok_or_else(|| Status::not_found("Not Found"))
+}
+
+/// What the services learn about the client of a request.
+struct Caller {
+    metadata: MetadataMap,
+    name: Option<CertifiedName>,
+}
+
+impl Caller {
+    fn of<B>(request: &Request<B>) -> Self {
+        Self { metadata: metadata(request.headers()), name: request.extensions().get().cloned() }
+    }
+
+    fn request<T>(self, message: T) -> tonic::Request<T> {
+        let mut headers = self.metadata.into_headers();
+        let mut extensions = tonic::Extensions::new();
+        if let Some(name) = self.name {
+            headers.insert(&FROM_GATEWAY, HeaderValue::from_static("*/*"));
+            extensions.insert(name);
+        }
+        tonic::Request::from_parts(MetadataMap::from_headers(headers), extensions, message)
+    }
 }
 
 /// The headers that the services get: the token, and those marked as gRPC metadata.

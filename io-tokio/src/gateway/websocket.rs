@@ -22,10 +22,9 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 use tonic::body::Body;
-use tonic::metadata::MetadataMap;
 
 use super::call::Refused;
-use super::{Gateway, find, input, metadata, reply};
+use super::{Caller, Gateway, find, input, reply};
 use crate::transport::Upgrade;
 
 /// Frames between the client and the call; when full, the client waits.
@@ -47,7 +46,7 @@ pub(super) fn accept<B>(gateway: &Gateway, request: &mut Request<B>) -> Option<R
     let exit = request.extensions_mut().remove::<Upgrade>()?;
 
     let bearer = bearer(request.headers());
-    let mut metadata = metadata(request.headers());
+    let mut caller = Caller::of(request);
     let mut answer = Response::new(Body::empty());
     *answer.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = answer.headers_mut();
@@ -56,10 +55,10 @@ pub(super) fn accept<B>(gateway: &Gateway, request: &mut Request<B>) -> Option<R
     headers.insert(SEC_WEBSOCKET_ACCEPT, accepted);
     if let Some(token) = bearer {
         headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
-        metadata.insert(AUTHORIZATION.as_str(), token);
+        caller.metadata.insert(AUTHORIZATION.as_str(), token);
     }
     let conversation =
-        Conversation { gateway: gateway.clone(), path: request.uri().path().to_owned(), metadata };
+        Conversation { gateway: gateway.clone(), path: request.uri().path().to_owned(), caller };
     exit.take_over(conversation.run(hyper::upgrade::on(request)));
     Some(answer)
 }
@@ -75,7 +74,7 @@ fn bearer(headers: &HeaderMap) -> Option<tonic::metadata::AsciiMetadataValue> {
 struct Conversation {
     gateway: Gateway,
     path: String,
-    metadata: MetadataMap,
+    caller: Caller,
 }
 
 impl Conversation {
@@ -143,14 +142,14 @@ impl Conversation {
         let route = find(&self.path)?;
         let bytes_max = self.gateway.0.json_bytes_max;
         let arrival = self.gateway.0.services.arrival();
-        let converter = self.gateway.converter(&self.metadata);
+        let converter = self.gateway.converter(&self.caller.metadata);
         let answers = if route.is_client_streaming {
             let messages = input::messages(pieces, route.takes, converter, bytes_max, arrival);
-            self.gateway.call(route, self.metadata, messages).await?
+            self.gateway.call(route, self.caller, messages).await?
         } else {
             let text = input::first(pieces, bytes_max, arrival).await?;
             let message = converter.read(route.takes, text.freeze()).await?;
-            self.gateway.call(route, self.metadata, stream::iter([message])).await?
+            self.gateway.call(route, self.caller, stream::iter([message])).await?
         };
         match answers.is_stream {
             true => Ok(answers.into_lines().boxed()),

@@ -10,6 +10,7 @@
 //!
 //! See etcd v3.7.1 `server/auth/store.go` (AuthInfoFromCtx, AuthInfoFromTLS)
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::AUTHORIZATION;
@@ -37,6 +38,8 @@ static WAITING: Semaphore = Semaphore::const_new(1_024);
 
 /// The header that etcd's clients use for their token.
 static TOKEN: HeaderName = HeaderName::from_static("token");
+/// The header by which etcd knows the calls of its JSON gateway.
+pub(crate) static FROM_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 
 /// The time at which a write's client gives up, in the extensions of its request.
 #[derive(Clone, Copy, Debug)]
@@ -52,23 +55,24 @@ pub(super) fn has_token(headers: &HeaderMap) -> bool {
 pub(super) struct Credentials {
     token: Option<String>,
     name: Option<CertifiedName>,
+    /// As in etcd, the certificate of a call through the JSON gateway gives no permissions.
+    is_from_gateway: bool,
     /// The content of a signed token, if it was verified for this one call already.
     claims: Option<Result<AuthInfo, Refusal>>,
     pub(super) deadline: Option<Time>,
 }
 
 impl Credentials {
-    pub(super) const NOTHING: Self = Self { token: None, name: None, claims: None, deadline: None };
+    pub(super) const NOTHING: Self =
+        Self { token: None, name: None, is_from_gateway: false, claims: None, deadline: None };
 
     pub(super) fn by(metadata: &MetadataMap, extensions: &Extensions) -> Self {
         Self::in_headers(metadata.as_ref(), extensions)
     }
 
     pub(super) fn in_headers(headers: &HeaderMap, extensions: &Extensions) -> Self {
-        // As in etcd, calls of the JSON gateway do not count as having the client's certificate.
-        // They are known by this header.
-        let is_direct = |_: &&CertifiedName| !headers.contains_key("grpcgateway-accept");
-        let name = extensions.get::<CertifiedName>().filter(is_direct).cloned();
+        let name = extensions.get::<CertifiedName>().cloned();
+        let is_from_gateway = name.is_some() && headers.contains_key(&FROM_GATEWAY);
         let value = headers.get(&TOKEN).or_else(|| headers.get(AUTHORIZATION));
         let token = value.map(|value| {
             // A token that is not text counts as empty, and is refused like any wrong one.
@@ -76,7 +80,7 @@ impl Credentials {
             token.strip_prefix("Bearer ").unwrap_or(token).to_owned()
         });
         let deadline = extensions.get().map(|Deadline(at)| *at);
-        Self { token, name, claims: None, deadline }
+        Self { token, name, is_from_gateway, claims: None, deadline }
     }
 
     pub(super) fn token(&self) -> Option<&str> {
@@ -91,11 +95,25 @@ impl Credentials {
     /// callers are not identified, but streams that outlive that are checked by name as soon as it
     /// is on.
     pub(super) fn complete(&self, who: AuthInfo) -> AuthInfo {
-        match &self.name {
-            Some(CertifiedName(name)) if who.user.is_empty() && self.token.is_none() => {
+        match self.permitted_name() {
+            Some(name) if who.user.is_empty() && self.token.is_none() => {
                 AuthInfo { user: name.clone(), ..who }
             }
             _ => who,
+        }
+    }
+
+    /// The name in the certificate, if permissions may depend on it.
+    fn permitted_name(&self) -> Option<&Arc<str>> {
+        self.name.as_ref().filter(|_| !self.is_from_gateway).map(|CertifiedName(name)| name)
+    }
+
+    /// Names the sender of a call for counters, limits and logs, however the call has come: it is
+    /// the user that was identified, or else the name in the certificate.
+    pub(super) fn sender(&self, who: AuthInfo) -> Arc<str> {
+        match &self.name {
+            Some(CertifiedName(name)) if who.user.is_empty() => name.clone(),
+            _ => who.user,
         }
     }
 }
@@ -120,12 +138,10 @@ impl ServiceContext {
         tokio::time::timeout(WAIT_MAX, known).await.unwrap_or_else(late)
     }
 
-    /// Returns the sender of a call without waiting: nobody if its token is invalid, and `None` if
-    /// that is too new. The credentials then need no second check of their signature.
+    /// Returns the user of a call's token without waiting: nobody if that is invalid, and `None` if
+    /// it is too new. The credentials then need no second check of their signature.
     pub(super) fn identify_once(&self, credentials: &mut Credentials) -> Option<AuthInfo> {
-        let Some(token) = &credentials.token else {
-            return Some(credentials.complete(AuthInfo::default()));
-        };
+        let Some(token) = &credentials.token else { return Some(AuthInfo::default()) };
         if let Tokens::Signed(signed) = &self.tokens {
             credentials.claims = Some(signed.read(token));
         }
@@ -133,9 +149,17 @@ impl ServiceContext {
         found.unwrap_or_else(|_| Some(AuthInfo::default()))
     }
 
+    /// Identifies the sender of a message on a stream.
+    pub(super) async fn identify_stream(
+        &self,
+        credentials: &Credentials,
+    ) -> Result<AuthInfo, Refusal> {
+        self.identify(credentials).await.map(|who| credentials.complete(who))
+    }
+
     /// Identifies the reader of a long response, for [`check_still`](Self::check_still).
     pub(super) async fn reader(&self, credentials: &Credentials) -> Result<AuthInfo, Status> {
-        self.identify(credentials).await.map(|who| credentials.complete(who)).map_err(status)
+        self.identify_stream(credentials).await.map_err(status)
     }
 
     /// Checks that a user still has the permission that a long response began with. Its token was
@@ -207,10 +231,9 @@ impl ServiceContext {
             (Credentials { token: Some(_), .. }, Tokens::Absent) => {
                 return Err(Refusal::InvalidAuthToken);
             }
-            (Credentials { name: Some(CertifiedName(name)), .. }, _) => {
-                Credential::CommonName(name)
-            }
-            _ => Credential::Nothing,
+            _ => credentials
+                .permitted_name()
+                .map_or(Credential::Nothing, |it| Credential::CommonName(it)),
         };
         Ok(match self.core.identify_user(facts, credential)? {
             Identified::As { who, .. } => Some(who),

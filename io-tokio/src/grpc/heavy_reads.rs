@@ -27,6 +27,7 @@ use quorate_core::history::ReadError;
 use quorate_core::limits::CHUNK_STEP_KEYS_MAX;
 use quorate_core::mvcc::{Chunks, Encoded, Hold};
 use quorate_core::txn::{ReadStep, ReadTxn, read_range_holding};
+use quorate_core::usage::Part;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::CompareTarget;
 use quorate_proto::etcdserverpb::request_op::Request;
@@ -292,7 +293,7 @@ impl ServiceContext {
         mut reservation: Reservation,
     ) -> Result<Option<Response<pb::TxnResponse>>, Status> {
         let request = Arc::new(request.clone());
-        let (mut txn, mut pieces, mut ranges) = (ReadTxn::default(), Pieces::default(), 0);
+        let (mut txn, mut pieces, mut parts) = (ReadTxn::default(), Pieces::default(), Vec::new());
         loop {
             let (view, request) = (view.clone(), Arc::clone(&request));
             let step = move |hold: &mut Hold<'_>| read_slice(&view, &request, txn, hold);
@@ -303,11 +304,13 @@ impl ServiceContext {
             };
             txn = slice.txn;
             pieces.push(slice.answers);
-            ranges += slice.ranges;
+            parts.extend(slice.parts);
             if let Some(end) = slice.end {
-                self.count_read_txn(ranges);
+                self.count_read_txn(parts.len());
                 let placeholder = pb::TxnResponse { responses: Vec::new(), ..end };
-                return pieces.answer(&end, reservation, placeholder).map(Some);
+                let mut response = pieces.answer(&end, reservation, placeholder)?;
+                response.extensions_mut().insert(parts);
+                return Ok(Some(response));
             }
         }
     }
@@ -316,9 +319,9 @@ impl ServiceContext {
 /// A part of a read-only transaction.
 struct Slice {
     txn: ReadTxn,
-    /// Encoded responses of its operations, and their number.
+    /// Encoded responses of its operations, and their outlines.
     answers: Vec<u8>,
-    ranges: usize,
+    parts: Vec<Part>,
     /// The rest of the response, if this is the last part.
     end: Option<pb::TxnResponse>,
 }
@@ -330,7 +333,7 @@ fn read_slice(
     mut txn: ReadTxn,
     hold: &mut Hold<'_>,
 ) -> Result<Slice, ReadError> {
-    let (since, mut answers, mut ranges) = (Instant::now(), Vec::new(), 0);
+    let (since, mut answers, mut parts) = (Instant::now(), Vec::new(), Vec::new());
     loop {
         let held = answers.len();
         let end = match txn.step(view.kv(), request, &mut |bytes| hold(held + 2 * bytes)) {
@@ -341,10 +344,10 @@ fn read_slice(
             }
             Ok(step) => {
                 if let ReadStep::Answer(answer) = step {
+                    parts.push(Part::of(&answer));
                     let answer = pb::TxnResponse { responses: vec![answer], ..Default::default() };
                     // The vector grows, so this cannot fail.
                     let _ = answer.encode(&mut answers);
-                    ranges += 1;
                 }
                 if since.elapsed() < SLICE_MAX {
                     continue;
@@ -352,6 +355,6 @@ fn read_slice(
                 None
             }
         };
-        return Ok(Slice { txn, answers, ranges, end });
+        return Ok(Slice { txn, answers, parts, end });
     }
 }

@@ -71,11 +71,11 @@ impl Kv for ServiceContext {
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Answer<pb::PutResponse> {
         let _span = self.inner_span("put", &request, span::of_put);
+        let (mut visit, put) = self.visit("Put", request, Demand::of_put).await?;
         let trace = Trace::of_write("put", "/etcdserverpb.KV/Put");
-        let (key, value_bytes) = (request.get_ref().key.clone(), request.get_ref().value.len());
-        let (mut visit, put) =
-            self.visit("Put", request.map(Write::Put), Demand::of_request).await?;
-        let answer = self.request(&visit.credentials, put).await.and_then(|it| answer_of!(Put, it));
+        let (key, value_bytes) = (put.key.clone(), put.value.len());
+        let answer = self.request(&visit.credentials, Write::Put(put)).await;
+        let answer = answer.and_then(|it| answer_of!(Put, it));
         visit.end_traced((&trace, self.limits.timeout), &answer, |_, bytes| CallSummary {
             request: format!("key:\"{}\" value_size:{value_bytes}", key.escape_ascii()),
             request_bytes: key.len() + value_bytes,
@@ -90,10 +90,10 @@ impl Kv for ServiceContext {
         request: Request<pb::DeleteRangeRequest>,
     ) -> Answer<pb::DeleteRangeResponse> {
         let _span = self.inner_span("delete_range", &request, span::of_delete);
+        let (mut visit, delete) = self.visit("DeleteRange", request, Demand::of_delete).await?;
         let trace = Trace::of_write("delete_range", "/etcdserverpb.KV/DeleteRange");
-        let (key, end) = (request.get_ref().key.clone(), request.get_ref().range_end.clone());
-        let request = request.map(Write::DeleteRange);
-        let (mut visit, delete) = self.visit("DeleteRange", request, Demand::of_request).await?;
+        let (key, end) = (delete.key.clone(), delete.range_end.clone());
+        let delete = Write::DeleteRange(delete);
         let answer: Answer<pb::DeleteRangeResponse> = self.write(&visit.credentials, delete).await;
         visit.end_traced((&trace, self.limits.timeout), &answer, |answer, bytes| CallSummary {
             request: format!("key:\"{}\" range_end:\"{}\"", key.escape_ascii(), end.escape_ascii()),
@@ -121,6 +121,7 @@ impl Kv for ServiceContext {
                 self.write(&visit.credentials, Write::Txn(request)).await,
             )
         };
+        answer.iter().for_each(|answer| visit.follow(answer));
         visit.end_traced((&trace, self.limits.timeout), &answer, |_, bytes| {
             trace::of_txn(parts, bytes)
         });

@@ -15,6 +15,7 @@ use prost::Message;
 use quorate_core::error::Refusal;
 use quorate_core::history::ReadError;
 use quorate_core::txn::DeferredAnswer;
+use quorate_core::usage::Part;
 use quorate_core::{Request, Response};
 use quorate_proto::etcdserverpb as pb;
 use tokio::sync::OwnedSemaphorePermit;
@@ -31,6 +32,11 @@ pub(super) trait Written: Message + Default + 'static {
 
     /// The fields that are still read after a large response has been encoded.
     fn summary(&self) -> Self;
+
+    /// The outlines of its operations.
+    fn parts(&self) -> Vec<Part> {
+        Vec::new()
+    }
 }
 
 impl Written for pb::DeleteRangeResponse {
@@ -50,6 +56,10 @@ impl Written for pb::TxnResponse {
 
     fn summary(&self) -> Self {
         Self { header: self.header, succeeded: self.succeeded, ..Self::default() }
+    }
+
+    fn parts(&self) -> Vec<Part> {
+        Part::all_of(self)
     }
 }
 
@@ -91,7 +101,9 @@ impl ServiceContext {
         }
         reads::off_loop(move || {
             let _turn = turn;
-            Pieces::default().answer(&answer, reservation, answer.summary())
+            let mut response = Pieces::default().answer(&answer, reservation, answer.summary())?;
+            response.extensions_mut().insert(answer.parts());
+            Ok(response)
         })
         .await
     }

@@ -26,9 +26,8 @@ impl Lease for ServiceContext {
         request: Request<pb::LeaseGrantRequest>,
     ) -> Answer<pb::LeaseGrantResponse> {
         let _span = self.inner_span("lease_grant", &request, span::of_grant);
-        let request = request.map(Write::LeaseGrant);
-        let (mut visit, grant) = self.visit("LeaseGrant", request, Demand::of_request).await?;
-        let answer = self.request(&visit.credentials, grant).await;
+        let (mut visit, grant) = self.visit("LeaseGrant", request, Demand::of_grant).await?;
+        let answer = self.request(&visit.credentials, Write::LeaseGrant(grant)).await;
         let answer = answer.and_then(|it| answer_of!(LeaseGrant, it));
         if let Ok(granted) = &answer {
             visit.grant(LeaseId(granted.get_ref().id));

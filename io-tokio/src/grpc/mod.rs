@@ -24,6 +24,7 @@ pub use crate::released::in_grpc::*;
 // Deprecated aliases.
 pub use crate::renamed::in_grpc::*;
 
+mod admission;
 mod audit;
 mod auth;
 mod autopilot;
@@ -82,6 +83,7 @@ use crate::transport::peers::Peers;
 pub(crate) use audit::audit_members;
 pub use codec::AsBytes;
 use credentials::Credentials;
+pub(crate) use credentials::FROM_GATEWAY;
 pub use heavy_reads::HeavyReads;
 pub(crate) use partial_messages::Arrival;
 pub use partial_messages::PartialMessages;
@@ -90,7 +92,7 @@ pub(crate) use recovery::Recovery;
 pub use reply_memory::Replies;
 pub use services::Services;
 pub use trace::SlowThresholds;
-pub(crate) use usage::{FIGURES_PATH, UsageService, figures_page};
+pub(crate) use usage::{FIGURES_PATH, UsageService, figures_page, own_limits};
 
 /// Shared by all services.
 #[derive(Clone)]
@@ -174,12 +176,7 @@ impl ServiceContext {
         request: Request,
     ) -> Result<Response, Status> {
         let who = self.identify(credentials).await;
-        let input_end = async {
-            match InputEnd::here() {
-                Some(end) => end.wait().await,
-                None => std::future::pending().await,
-            }
-        };
+        let input_end = InputEnd::wait_here();
         let answer = self.core.request_until(who, request, credentials.deadline, input_end).await;
         answer.map_err(|refusal| {
             if is_failure(refusal) {

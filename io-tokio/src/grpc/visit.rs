@@ -1,50 +1,40 @@
 //! Follows one call from its admission to its end.
 //!
 //! ```text
-//!   request --> audit, limiter --> served --> end --> counted, logged if it has failed
-//!                        '--refused: the request is dropped, then the error may wait
+//!   request --> limiter, audit --> served --> end --> counted, logged if it has failed
+//!                  '--refused: the request is dropped, then the error may wait
 //! ```
 //!
 //! Invariant: a call is counted once, also if its client leaves before the answer.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::HeaderMap;
-use quorate_core::auth::{AuthInfo, Credential, Identified};
+use prost::Message;
+use quorate_core::auth::{Credential, Identified};
 use quorate_core::error::Refusal;
 use quorate_core::ids::LeaseId;
-use quorate_core::usage::{Demand, Limiter, Ticket};
+use quorate_core::member::Facts;
+use quorate_core::usage::{Decision, Demand, Ending, Kind, Part};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::usage::Load;
-use tonic::{Code, Extensions, Request, Status};
+use tonic::{Code, Extensions, Request, Response, Status};
 use tracing::debug;
 
+use super::admission::{Admission, TurnedDown};
 use super::audit::{Audited, Done};
+use super::callers::timeout_of;
 use super::origin::{self, Origin};
 use super::reply_memory::bytes_of;
 use super::trace::{CallSummary, SlowThresholds, Trace};
 use super::{Answer, Credentials, ServiceContext};
 use crate::accounts::{CallFigures, shorten};
 use crate::driver::CoreHandle;
-use crate::status::code_and_text;
-
-/// The part of the limits that a call or a watch holds, until this is dropped.
-pub(super) struct Admission {
-    core: CoreHandle,
-    ticket: Option<Ticket>,
-    granted: Option<LeaseId>,
-}
-
-impl Drop for Admission {
-    fn drop(&mut self) {
-        if let Some(ticket) = self.ticket.take() {
-            self.core.accounts().limiter.lock().finish(ticket, self.granted);
-        }
-    }
-}
+use crate::status::{code_and_text, refusal_of};
 
 /// A response, as far as a visit looks at it.
-pub(super) trait Outcome: prost::Message {
+pub(super) trait Outcome: Message {
     fn done(&self) -> Done;
 }
 
@@ -72,11 +62,11 @@ pub(super) struct Visit {
     pub(super) credentials: Credentials,
     /// Whether its token is newer than this member's state, so that its user is not known yet.
     is_early: bool,
-    demand: Demand,
+    pub(super) demand: Demand,
     pub(super) admission: Option<Box<Admission>>,
     pub(super) audited: Option<Audited>,
     load: Load,
-    branch: Option<bool>,
+    is_done: bool,
     refusal: Option<Box<Status>>,
 }
 
@@ -91,7 +81,8 @@ impl ServiceContext {
         let mut credentials = Credentials::in_headers(headers, extensions);
         let who = self.identify_once(&mut credentials);
         let is_early = who.is_none();
-        let mut visit = self.visit_of(origin::here(headers, who.unwrap_or_default()), call);
+        let user = credentials.sender(who.unwrap_or_default());
+        let mut visit = self.visit_of(origin::here(headers, user), call);
         (visit.credentials, visit.is_early) = (credentials, is_early);
         visit
     }
@@ -108,100 +99,135 @@ impl ServiceContext {
             admission: None,
             audited: None,
             load: Load { calls: 1, ..Load::default() },
-            branch: None,
+            is_done: false,
             refusal: None,
         }
     }
 
-    /// Begins a call, unless a limit refuses it. Returns its message, too.
-    pub(super) async fn visit<T>(
+    /// Begins a call when the limits admit it. Returns its message, too.
+    pub(super) async fn visit<T: Message + Default>(
         &self,
         call: &'static str,
         request: Request<T>,
         describe: fn(&T) -> Demand,
     ) -> Result<(Visit, T), Status> {
         let mut visit = self.arrive(call, request.metadata().as_ref(), request.extensions());
+        let has_limits = self.core.with_facts(|facts| !facts.limits().list().is_empty());
+        let timeout = has_limits.then(|| timeout_of(request.metadata().as_ref())).flatten();
         let message = request.into_inner();
-        let has_limits = || self.core.with_facts(|facts| !facts.limits().list().is_empty());
-        if visit.is_early && (self.has_audit() || has_limits()) {
-            let who = Box::pin(self.identify(&visit.credentials)).await;
-            visit.origin.user = who.unwrap_or_default().user;
+        visit.demand = describe(&message);
+        let is_plain = visit.demand.kind != Kind::Grant && !visit.demand.needs_sizes(false);
+        if is_plain && !has_limits && !self.has_audit() {
+            return Ok((visit, message));
         }
-        let mut demand = describe(&message);
-        if demand.touches.iter().any(|touch| touch.keeps_value)
-            && let Ok(view) = Box::pin(self.core.view()).await
-        {
-            demand.size_kept_values(view.kv());
+        Box::pin(self.examine(visit, message, describe, timeout)).await
+    }
+
+    /// The part of [`visit`](Self::visit) that most calls of most clusters do not need.
+    async fn examine<T: Message + Default>(
+        &self,
+        mut visit: Visit,
+        mut message: T,
+        describe: fn(&T) -> Demand,
+        timeout: Option<Duration>,
+    ) -> Result<(Visit, T), Status> {
+        if visit.is_early {
+            let who = self.identify(&visit.credentials).await;
+            visit.origin.user = visit.credentials.sender(who.unwrap_or_default());
         }
-        let Err((status, delay)) = self.check_limits(&mut visit, demand) else {
+        self.size(&mut visit.demand).await;
+        // The deadline of a write also knows how long the call has been here already.
+        let left = visit.credentials.deadline.map(|deadline| deadline.since(self.core.now()));
+        let decision = visit.ask_limits(left.or(timeout), message.encoded_len());
+        if matches!(decision, Decision::Wait { .. }) {
+            message = copied(message);
+            visit.demand = describe(&message);
+            self.size(&mut visit.demand).await;
+        }
+        let Err(turned_down) = self.pass_limits(&mut visit, decision).await else {
             return Ok((visit, message));
         };
         drop((visit, message));
-        Box::pin(tokio::time::sleep(delay)).await;
-        Err(*status)
+        tokio::time::sleep(turned_down.delay).await;
+        Err(turned_down.status)
     }
 
-    /// The error has the time for which it should be held back.
-    pub(super) fn check_limits(
+    async fn size(&self, demand: &mut Demand) {
+        let bounds_bytes =
+            |facts: &Facts| facts.limits().list().iter().any(|it| it.stored_bytes.is_some());
+        if demand.needs_sizes(self.core.with_facts(bounds_bytes))
+            && let Ok(view) = self.core.view().await
+        {
+            demand.size(view.kv());
+        }
+    }
+
+    /// Goes on from the limits' first decision, until they admit or refuse the call.
+    pub(super) async fn pass_limits(
         &self,
         visit: &mut Visit,
-        demand: Demand,
-    ) -> Result<(), (Box<Status>, Duration)> {
-        visit.audited = self.audit_keys(&visit.origin, visit.call, &demand.touches);
-        visit.demand = demand;
-        let Visit { core, origin, demand, .. } = &*visit;
-        // A caller that authentication will refuse must not use up the limits of others.
-        let is_concerned = core.with_facts(|facts| {
-            Limiter::is_concerned(facts, demand)
-                && !(facts.auth.auth_store.is_enabled() && origin.user.is_empty())
-        });
-        if !is_concerned {
-            return Ok(());
+        decision: Decision,
+    ) -> Result<(), TurnedDown> {
+        visit.audited = self.audit_keys(&visit.origin, visit.call, &visit.demand.touches);
+        let Some(admission) = &mut visit.admission else { return Ok(()) };
+        let passed = self.wait_for_admission(admission, &visit.demand, decision).await;
+        if let Some(error) = passed.inspect_err(|it| visit.fail(&it.status))? {
+            self.core.accounts().log.reported(&visit.origin, visit.call, &error);
         }
-        let (now, client) = (core.now(), origin.client());
-        match core.with_limiter(|limiter, facts| limiter.admit(now, facts, &client, demand)) {
-            Ok(mut ticket) => {
-                if let Some(error) = ticket.reported.take() {
-                    core.accounts().log.reported(origin, visit.call, &error);
-                }
-                let (core, ticket) = (core.clone(), Some(ticket));
-                visit.admission = Some(Box::new(Admission { core, ticket, granted: None }));
-                Ok(())
-            }
-            Err(refused) => {
-                self.metrics.limit_refusals.add(1);
-                let status = Status::resource_exhausted(refused.text);
-                visit.fail(&status);
-                Err((Box::new(status), refused.delay))
-            }
-        }
+        Ok(())
     }
 
     /// Begins a login. It counts for the user that it names.
     pub(super) fn visit_login(&self, request: &Request<pb::AuthenticateRequest>) -> Visit {
-        let who = AuthInfo { user: shorten(&request.get_ref().name).into(), revision: 0 };
-        self.visit_of(origin::here(request.metadata().as_ref(), who), "Authenticate")
+        let user = shorten(&request.get_ref().name).into();
+        self.visit_of(origin::here(request.metadata().as_ref(), user), "Authenticate")
     }
 }
 
+/// Returns a message that holds only its own bytes. Its fields are slices of all that has arrived
+/// with it, which may be much more than the limiter counts for a call that waits.
+fn copied<T: Message + Default>(message: T) -> T {
+    T::decode(Bytes::from(message.encode_to_vec())).unwrap_or(message)
+}
+
 impl Visit {
+    /// Returns the limits' first decision. `timeout` is the time that the client will wait.
+    pub(super) fn ask_limits(&mut self, timeout: Option<Duration>, bytes: usize) -> Decision {
+        self.admission = Admission::new(&self.core, &self.origin, &self.demand, timeout, bytes);
+        let decision = self.admission.as_mut().map(|admission| admission.ask(&self.demand));
+        decision.unwrap_or(Decision::Admit { reported: None })
+    }
+
     /// Counts bytes of its response.
     pub(super) fn read(&mut self, bytes: usize) {
         self.load.read_bytes += bytes as u64;
-        if let Some(ticket) = self.admission.as_ref().and_then(|it| it.ticket.as_ref()) {
-            self.core.accounts().limiter.lock().charge(self.core.now(), ticket, bytes as u64);
+        if let Some(admission) = &mut self.admission {
+            admission.charge(&self.demand, bytes as u64);
         }
     }
 
     pub(super) fn grant(&mut self, lease: LeaseId) {
         self.load.granted_leases += 1;
-        if let Some(admission) = &mut self.admission {
-            admission.granted = Some(lease);
+        if let Some(mut admission) = self.admission.take() {
+            admission.finish(Ending::Granted(lease));
+        }
+    }
+
+    /// Learns which operations a transaction has run. It comes before [`end`](Self::end).
+    pub(super) fn follow(&mut self, answer: &Response<pb::TxnResponse>) {
+        let succeeded = answer.get_ref().succeeded;
+        if self.admission.is_none() && !self.demand.has_nested() {
+            return self.demand.follow(succeeded, &[]);
+        }
+        // A response that is sent in pieces has left its outline.
+        match answer.extensions().get::<Vec<Part>>() {
+            Some(parts) => self.demand.follow(succeeded, parts),
+            None => self.demand.follow(succeeded, &Part::all_of(answer.get_ref())),
         }
     }
 
     pub(super) fn succeed(&mut self, done: Done) {
-        self.branch = Some(done.succeeded.unwrap_or(true));
+        self.is_done = true;
         if let Some(audited) = self.audited.take() {
             audited.end(Ok(done));
         }
@@ -252,18 +278,28 @@ impl Visit {
         let found =
             self.core.with_facts(|it| self.core.identify_user(it, Credential::Token(token)));
         if let Ok(Identified::As { who, .. }) = found {
-            self.origin.user = who.user;
+            self.origin.user = self.credentials.sender(who);
         }
+    }
+
+    fn finish_admission(&mut self) {
+        let Some(admission) = &mut self.admission else { return };
+        admission.finish(match self.refusal.as_deref().and_then(refusal_of) {
+            _ if self.is_done => Ending::Done(&self.demand),
+            Some(refusal) => Ending::of(refusal),
+            None => Ending::Unknown,
+        });
     }
 }
 
 impl Drop for Visit {
     fn drop(&mut self) {
         self.learn_user();
-        let Self { call, load, branch, ref origin, .. } = *self;
+        self.finish_admission();
+        let Self { call, load, is_done, ref origin, .. } = *self;
         let (accounts, touches) = (self.core.accounts(), &self.demand.touches[..]);
         let refusal = self.refusal.as_deref().map_or("", Status::message);
-        accounts.count(origin, &CallFigures { load, touches, branch, refusal });
+        accounts.count(origin, &CallFigures { load, touches, is_done, refusal });
         let key = touches.first().map_or(&[][..], |touch| &touch.key);
         match &self.refusal {
             Some(_) if load.failed_logins > 0 => accounts.log.failed_login(origin),

@@ -14,7 +14,6 @@ use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
 use futures_core::future::BoxFuture;
-use quorate_core::auth::AuthInfo;
 use quorate_core::error::Refusal;
 use quorate_core::watch::is_sent_away;
 use quorate_proto::etcdserverpb as pb;
@@ -42,7 +41,7 @@ impl Watch for ServiceContext {
         self.has_memory(true)?;
         let stream = self.core.open_stream(self.limits.message_bytes_max).map_err(status)?;
         let method = Calls::find("/etcdserverpb.Watch/Watch");
-        let origin = origin::here(request.metadata().as_ref(), AuthInfo::default());
+        let origin = origin::here(request.metadata().as_ref(), <_>::default());
         let (creations, watches) = watch_visits::begin(origin);
         let caller = request.extensions().get::<StreamCaller>();
         let stay = caller.map(|it| Box::pin(it.until_watches_end(self.core.clone())) as _);
@@ -75,12 +74,11 @@ async fn listen(
         match messages.message().await {
             Ok(Some(message)) => {
                 method.inspect(|method| context.metrics.calls.received(*method));
-                let who = context.identify(&credentials).await.map(|who| credentials.complete(who));
                 let who = match &message.request_union {
                     Some(RequestUnion::CreateRequest(create)) => {
-                        creations.admit(&context, who, create).await
+                        creations.admit(&context, &credentials, create).await
                     }
-                    _ => who,
+                    _ => context.identify_stream(&credentials).await,
                 };
                 if let Err(refusal) = entry.send(who, message) {
                     return Some(status(refusal));

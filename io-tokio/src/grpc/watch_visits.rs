@@ -8,16 +8,17 @@ use std::collections::BTreeMap;
 use prost::Message as _;
 use quorate_core::auth::AuthInfo;
 use quorate_core::error::Refusal;
-use quorate_core::usage::Demand;
+use quorate_core::usage::{Demand, Ending};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::usage::Load;
 use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
-use super::ServiceContext;
+use super::admission::Admission;
 use super::audit::Audited;
 use super::origin::Origin;
-use super::visit::{Admission, Outcome as _};
+use super::visit::Outcome as _;
+use super::{Credentials, ServiceContext};
 use crate::accounts::{Accounts, CallFigures};
 
 /// With so many unanswered creations, a stream is not read until its client reads.
@@ -52,20 +53,36 @@ pub(super) fn begin(origin: Origin) -> (Creations, OpenWatches) {
 }
 
 impl Creations {
-    /// Returns the user with which the core gets the request: none, if a limit refuses it.
+    /// Returns the user with which the core gets the request: none, if a limit refuses it. The
+    /// later messages of the stream wait meanwhile.
     pub(super) async fn admit(
         &self,
         context: &ServiceContext,
-        who: Result<AuthInfo, Refusal>,
+        credentials: &Credentials,
         create: &pb::WatchCreateRequest,
     ) -> Result<AuthInfo, Refusal> {
         let place = self.waiting.reserve().await.map_err(|_| Refusal::WatchCanceled)?;
-        let origin = Origin { user: who.clone().unwrap_or_default().user, ..self.origin.clone() };
+        let mut who = context.identify_stream(credentials).await;
+        let user = credentials.sender(who.clone().unwrap_or_default());
+        let origin = Origin { user, ..self.origin.clone() };
         let mut visit = context.visit_of(origin.clone(), "Watch");
-        let checked = context.check_limits(&mut visit, Demand::of_watch(create));
-        let who = if checked.is_ok() { who } else { Err(Refusal::RequestTooManyRequests) };
-        let admission = checked.map(|()| visit.admission.take()).map_err(|(status, _)| status);
-        place.send(Box::new(Creation { origin, admission, audited: visit.audited.take() }));
+        visit.demand = Demand::of_watch(create);
+        let decision = visit.ask_limits(None, create.encoded_len());
+        let passed = context.pass_limits(&mut visit, decision).await;
+        let audited = visit.audited.take();
+        let admission = passed.map(|()| visit.admission.take());
+        drop(visit);
+        match &admission {
+            Err(turned_down) => {
+                tokio::time::sleep(turned_down.delay).await;
+                who = Err(Refusal::RequestTooManyRequests);
+            }
+            // Its user is checked as of now.
+            Ok(Some(it)) if it.has_waited() => who = context.identify_stream(credentials).await,
+            Ok(_) => {}
+        }
+        let admission = admission.map_err(|turned_down| Box::new(turned_down.status));
+        place.send(Box::new(Creation { origin, admission, audited }));
         who
     }
 }
@@ -92,7 +109,8 @@ impl OpenWatches {
         }
         match admission {
             Err(status) => frame.cancel_reason = status.message().to_owned(),
-            Ok(_) if frame.canceled => {
+            Ok(admission) if frame.canceled => {
+                admission.into_iter().for_each(|mut it| it.finish(Ending::Failed));
                 let (load, refusal) =
                     (Load { refusals: 1, ..<_>::default() }, &frame.cancel_reason);
                 accounts.count(&origin, &CallFigures { load, refusal, ..CallFigures::default() });
@@ -100,7 +118,8 @@ impl OpenWatches {
                 let code = if is_denied { Code::PermissionDenied } else { Code::InvalidArgument };
                 accounts.log.refusal(&origin, "Watch", &[], &Status::new(code, refusal));
             }
-            Ok(admission) => {
+            Ok(mut admission) => {
+                admission.iter_mut().for_each(|it| it.keep_open());
                 self.admissions.extend(admission.map(|it| (frame.watch_id, it)));
                 self.origin = origin;
             }

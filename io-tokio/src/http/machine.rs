@@ -95,7 +95,9 @@ impl MachinePages {
             }
             PageKind::Metrics => {
                 let text = match self.context.get() {
-                    Some(context) => self.metrics.text(&context.core.view().await.ok()?),
+                    Some(context) => {
+                        self.metrics.page(&context.core, &context.core.view().await.ok()?)
+                    }
                     None => self.metrics.text_without_member(),
                 };
                 page(StatusCode::OK, HeaderValue::from_static(metrics::CONTENT_TYPE), text)

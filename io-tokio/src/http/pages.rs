@@ -134,7 +134,7 @@ impl Pages {
             PageKind::Checks(checks) => self.checked(path, checks, &query).await,
             PageKind::Metrics => {
                 let kind = HeaderValue::from_static(metrics::CONTENT_TYPE);
-                self.page_of_view(kind, |view| self.metrics.text(view)).await
+                self.page_of_view(kind, |view| self.metrics.page(&self.core, view)).await
             }
             PageKind::Version => page(StatusCode::OK, JSON, versions(&self.core)),
             PageKind::ClusterFlags => page(StatusCode::OK, JSON, self.cluster_flags.to_string()),

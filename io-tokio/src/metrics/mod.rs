@@ -28,6 +28,7 @@ mod disk;
 mod facts;
 mod grpc;
 mod lease_ttls;
+mod limits;
 mod network;
 mod process;
 mod silent;
@@ -43,6 +44,9 @@ use prometheus_client::registry::{Metric, Registry};
 use quorate_core::View;
 use quorate_core::input::Role;
 use quorate_core::member::Facts;
+
+use crate::driver::CoreHandle;
+use crate::grpc::own_limits;
 
 pub use clients::Clients;
 pub use count::{Count, Traffic};
@@ -104,8 +108,10 @@ pub struct Metrics {
     promotion_failures: Family<Labels, Count>,
     /// Heartbeats dropped because their queue was full.
     pub heartbeats_lost: Count,
+    limits: limits::EachLimit,
     pub(crate) audit_dropped: Count,
     pub(crate) limit_refusals: Count,
+    pub(crate) limit_delays: Count,
     /// The quota that the flag sets, and the one in force.
     quota_backend_bytes: u64,
     quota: Gauge,
@@ -166,6 +172,7 @@ impl Metrics {
         Self {
             calls,
             clients,
+            limits: limits::EachLimit::new(on),
             network: Network::new(on),
             traffic: traffic(on),
             disk: Disk::new(on),
@@ -212,6 +219,7 @@ impl Metrics {
             pages: on
                 .family("promhttp_metric_handler_requests_total", "Requests for this metrics page"),
             limit_refusals: on.count("quorate_limit_refusals_total", "Calls that a limit refused"),
+            limit_delays: on.count("quorate_limit_delays_total", "Calls that a limit made wait"),
             quota_backend_bytes,
             quota: on.gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes"),
             facts: FactGauges::new(on),
@@ -277,6 +285,12 @@ impl Metrics {
             PARTS.iter().any(|part| name.contains(part))
         };
         text.split_inclusive('\n').filter(is_true).collect()
+    }
+
+    /// Like `text`, with the use of that member's limits.
+    pub(crate) fn page(&self, core: &CoreHandle, view: &View) -> String {
+        self.limits.set(own_limits(core));
+        self.text(view)
     }
 
     /// Formats all metrics, with the facts of that view.

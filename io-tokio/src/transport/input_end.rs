@@ -38,6 +38,14 @@ impl InputEnd {
         HERE.scope(self.clone(), answering)
     }
 
+    /// Resolves when the client of the current task's HTTP/1 request, if any, has closed its side.
+    pub(crate) async fn wait_here() {
+        match Self::here() {
+            Some(end) => end.wait().await,
+            None => std::future::pending().await,
+        }
+    }
+
     /// Resolves when the client has closed its sending side.
     pub async fn wait(mut self) {
         // An error means that the connection has ended, and the input with it.

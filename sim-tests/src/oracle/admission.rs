@@ -1,16 +1,22 @@
 //! The limits that operators set for clients refuse what they must, and nothing else.
 //!
 //! - Members with one version of the limits have equal limits, which an operator has asked for.
-//! - A refusal names a limit that is in force, matches the call, and is reached. Deletions,
-//!   compactions and renewals match no limit, and a limit that only reports refuses nothing.
-//! - No call is admitted beyond a limit.
+//! - No call is admitted beyond a limit, except a watch that resumes.
 //! - Beside etcd or a release without limits, the operator can only remove limits.
+//!
+//! The oracle `fairness` shares these records. It takes what each party has used from the outcomes
+//! of its calls, and permissions from the model.
+//!
+//! - A call waits or is refused only for a limit that is in force, matches the call, and is reached.
+//!   Deletions, compactions and renewals match no limit, and one that only reports holds nothing back.
+//! - No rate refuses a watch that resumes, or a call that could well wait for it.
 //!
 //! The stored bytes of a prefix are the member's own figure, which its invariants compare with a
 //! walk over its records. The simulator itself waits until all members have the same version.
 
 mod budget;
 mod call;
+mod ledger;
 #[cfg(test)]
 mod tests;
 
@@ -18,18 +24,22 @@ use std::collections::BTreeMap;
 
 use quorate_core::ids::MemberId;
 use quorate_core::member::{Facts, Limits, StateInput};
-use quorate_core::time::Time;
+use quorate_core::time::{Duration, Time};
 use quorate_io_sim::world::observe::{Observation, Observer, Violation};
 use quorate_io_sim::world::shell_observation::{Admission, ShellObservation};
 use quorate_proto::usage::limits_request::Change;
 
+use super::auth::Rights;
 use super::wrong;
 use crate::history::Logged;
 use crate::model::Settings;
 use budget::{Budget, Leases, Room};
 use call::{Call, Kind};
 
-/// The oracle `admission`.
+/// A call without a deadline can surely wait so long.
+const WAIT_WITHOUT_DEADLINE: Duration = Duration::from_secs(4);
+
+/// The oracles `admission` and `fairness`.
 #[derive(Debug, Default)]
 pub(super) struct Admissions {
     requested: Vec<Limits>,
@@ -44,6 +54,8 @@ struct Running {
     /// One for each limit that may refuse.
     budgets: Vec<Budget>,
     open: BTreeMap<u64, Call>,
+    /// The limit for which each call waits.
+    waiting: BTreeMap<u64, String>,
     granted: Vec<(i64, Call)>,
 }
 
@@ -61,6 +73,7 @@ impl Admissions {
         &mut self,
         seen: &ShellObservation<'_>,
         log: &[Logged],
+        rights: &Rights,
         settings: Settings,
     ) -> Result<(), Violation> {
         let mut checked = Ok(());
@@ -75,16 +88,23 @@ impl Admissions {
             ShellObservation::Admission(admission) => {
                 let leases = self.leases.get_or_insert_with(|| Leases::new(settings));
                 leases.follow(log);
-                let Admission { facts: Facts { member, .. }, asked, .. } = admission;
-                let found = self.members.entry(*member).or_default().check(admission, leases);
-                checked = found.map_err(|what| format!("member {member} {what}: {asked:?}"));
+                let Admission { facts: Facts { member, applied, .. }, asked, .. } = admission;
+                let describe = |what| format!("member {member} {what}: {asked:?}");
+                let call = Call::of(admission, rights.at(applied.get()));
+                let running = self.members.entry(*member).or_default();
+                running.follow_limits(admission.facts);
+                let is_fair = running.check_fairness(admission, &call, leases);
+                is_fair.map_err(|what| wrong("fairness", describe(what)))?;
+                checked = running.follow_decision(admission, call, leases).map_err(describe);
             }
-            ShellObservation::Charged { member, clock, number, bytes } => {
-                let budgets = &mut self.members.entry(member).or_default().budgets;
-                budgets.iter_mut().for_each(|budget| budget.charge(clock, number, bytes));
+            ShellObservation::Served { member, clock, number, outcome, .. } => {
+                let Running { budgets, open, .. } = self.members.entry(member).or_default();
+                let Some(call) = open.get(&number) else { return Ok(()) };
+                budgets.iter_mut().for_each(|it| it.settle(clock, number, call, outcome));
             }
             ShellObservation::AdmissionEnded { member, number, granted } => {
                 let running = self.members.entry(member).or_default();
+                running.waiting.remove(&number);
                 running.granted.extend(granted.zip(running.open.remove(&number)));
             }
             _ => {}
@@ -122,27 +142,71 @@ fn check_change(change: &Change, unaware: &[String], is_refused: bool) -> Result
 }
 
 impl Running {
-    fn check(&mut self, seen: &Admission<'_>, leases: &Leases) -> Result<(), String> {
-        let (limits, call) = (seen.facts.limits().list(), Call::of(seen));
+    fn follow_limits(&mut self, facts: &Facts) {
+        let limits = facts.limits().list();
         self.budgets.retain(|budget| limits.contains(&budget.limit));
         for limit in limits.iter().filter(|limit| !limit.is_report_only) {
             if self.budgets.iter().all(|budget| budget.limit != *limit) {
                 self.budgets.push(Budget::new(limit));
             }
         }
-        let mut matching = self.budgets.iter().filter(|budget| call.matches(&budget.limit));
-        let room = |budget: &Budget| budget.room(seen, &call, self, leases);
-        if let Some(name) = seen.refused_by {
-            let why = match matching.find(|budget| budget.limit.name == name).map(room) {
-                Some(Room::None | Room::Uncertain) => return Ok(()),
-                Some(Room::Enough) => "is not reached",
-                None if call.kind == Kind::Exempt => "must never refuse such a call",
-                None => "is not in force for it",
-            };
-            return Err(format!("refuses a call by limit {name}, which {why}"));
+    }
+
+    fn check_fairness(
+        &self,
+        seen: &Admission<'_>,
+        call: &Call,
+        leases: &Leases,
+    ) -> Result<(), String> {
+        let Some(name) = seen.refused_by.or(seen.waits_for) else { return Ok(()) };
+        let is_refused = seen.refused_by.is_some();
+        let verb = if is_refused { "refuses" } else { "delays" };
+        let unfair = |why| Err(format!("{verb} a call by limit {name}, which {why}"));
+        if call.kind == Kind::Exempt {
+            return unfair("must never hold such a call back");
         }
-        if let Some(budget) = matching.find(|budget| room(budget) == Room::None) {
-            return Err(format!("admits a call beyond limit {}", budget.limit.name));
+        let is_it = |budget: &&Budget| budget.limit.name == name && call.matches(&budget.limit);
+        let Some(budget) = self.budgets.iter().find(is_it) else {
+            return unfair("is not in force for it");
+        };
+        if is_refused && budget.room_in_bounds(seen.facts, call, self, leases) != Room::Enough {
+            return Ok(());
+        }
+        if is_refused && call.kind == Kind::ResumedWatch {
+            return unfair("has room for this watch that resumes");
+        }
+        if self.waiting.range(..seen.number).any(|(_, limit)| limit == name) {
+            return Ok(());
+        }
+        if budget.room_in_rates(seen.clock) == Room::Enough {
+            return unfair("is not reached");
+        }
+        let patience = seen.timeout.map_or(WAIT_WITHOUT_DEADLINE, |timeout| timeout / 2);
+        let is_new = !self.waiting.contains_key(&seen.number);
+        if is_refused && is_new && budget.room_in_rates(seen.clock + patience) == Room::Enough {
+            return unfair("would soon have room for it");
+        }
+        Ok(())
+    }
+
+    fn follow_decision(
+        &mut self,
+        seen: &Admission<'_>,
+        call: Call,
+        leases: &Leases,
+    ) -> Result<(), String> {
+        self.waiting.remove(&seen.number);
+        self.waiting.extend(seen.waits_for.map(|limit| (seen.number, limit.to_owned())));
+        if seen.refused_by.or(seen.waits_for).is_some() {
+            return Ok(());
+        }
+        for budget in self.budgets.iter().filter(|budget| call.matches(&budget.limit)) {
+            let exceeds_rate =
+                call.kind != Kind::ResumedWatch && budget.room_in_rates(seen.clock) == Room::None;
+            if exceeds_rate || budget.room_in_bounds(seen.facts, &call, self, leases) == Room::None
+            {
+                return Err(format!("admits a call beyond limit {}", budget.limit.name));
+            }
         }
         let matching = self.budgets.iter_mut().filter(|budget| call.matches(&budget.limit));
         matching.for_each(|budget| budget.take(seen, &call, leases));

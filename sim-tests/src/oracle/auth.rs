@@ -225,7 +225,7 @@ impl Rights {
     }
 
     /// The permissions at an entry.
-    fn at(&self, index: u64) -> &Auth {
+    pub(super) fn at(&self, index: u64) -> &Auth {
         at((&self.first, &self.rights), index)
     }
 

@@ -5,7 +5,8 @@
 //!                                    |   reconfig, version, compaction, bounds, progress,
 //!                                    |   liveness, history, retention, admin, etcd, facts,
 //!                                    |   prompt, failover, rest, replies, catch-up, fitness,
-//!                                    |   abandoned, failed-write, admission, cause: at once
+//!                                    |   abandoned, failed-write, admission, fairness,
+//!                                    |   cause: at once
 //!                                    +-- Recorder --at the end--> linear, watch, locks, restore
 //! ```
 //!
@@ -266,7 +267,8 @@ impl Observer for Oracles {
         self.recorder.observe_shell(at, seen)?;
         // These two also need the calls that were committed so far.
         self.list.facts.check(seen, self.recorder.log(), self.settings)?;
-        self.list.admissions.check(seen, self.recorder.log(), self.settings)?;
+        let List { admissions, rights, .. } = &mut self.list;
+        admissions.check(seen, self.recorder.log(), rights, self.settings)?;
         self.list.observe_shell(at, seen)
     }
 

@@ -462,6 +462,7 @@ fn rule(oracle: &str) -> &'static str {
         "catch-up" => "a turn that serves a call catches at most one watch up",
         "facts" => "the status and the metrics that a member publishes are true",
         "limits" => "members follow the settings that limit requests, responses and history",
+        "fairness" => "a limit holds back only those who have reached it",
         "space" => "a member's own work never fills its disk",
         "spin" | "watchdog" => "each step of a member ends, and a member without work rests",
         "snapshot" => "a member installs only a snapshot that it has received",

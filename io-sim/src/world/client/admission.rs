@@ -1,8 +1,9 @@
 //! Each member's shell asks the core's [`Limiter`] before a call or a new watch.
 //!
 //! ```text
-//!   call, or creation of a watch --admit--> ticket --charge: response, frames--> finish
-//!                                   '--> refused, without an effect
+//!   call, or creation of a watch --admit--> served --charge: response--> finish
+//!                                 ^ |  '--> refused, without an effect
+//!                                 '-' waits, and so do the later messages of its stream
 //! ```
 //!
 //! Only runs in which the operator changes limits have limiters. Clients share four addresses.
@@ -12,18 +13,21 @@ use std::net::Ipv4Addr;
 
 use prost::Message as _;
 use quorate_core::Response;
-use quorate_core::auth::{AuthInfo, Credential, Identified};
+use quorate_core::auth::{Credential, Identified};
 use quorate_core::error::Refusal;
 use quorate_core::ids::{LeaseId, StreamId};
+use quorate_core::member::StateInput;
 use quorate_core::time::{Duration, Time};
-use quorate_core::usage::{Client, Demand, Limiter, Refused, Ticket};
+use quorate_core::usage::{Client, Decision, Demand, Ending, Limiter, Part, Refused, Ticket};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
-use crate::world::driver::World;
+use super::ToMember;
+use crate::world::driver::{Event, World};
 use crate::world::factory::Factory;
 use crate::world::observe::{CallId, Observer, Operation, Outcome, ShownCredential};
 use crate::world::plan::Setup;
+use crate::world::queue::Class;
 use crate::world::shell_observation::{Admission, Asked, ShellObservation};
 
 /// Stands for the error that names the limit: both are final, and have the same code.
@@ -31,10 +35,23 @@ const REFUSAL: Refusal = Refusal::RequestTooManyRequests;
 const ADDRESSES: usize = 4;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A ticket, and the number by which observers know it.
-type Numbered = (u64, Ticket);
-/// A member without a limiter or a view admits everything, without a ticket.
-type Decision = Result<Option<Numbered>, Refused>;
+/// Something that waits for a rate.
+pub(in crate::world) enum Waiter {
+    Call(CallId, Box<Operation>),
+    Stream(StreamId),
+}
+
+/// A call or a creation of a watch, as a shell with a limiter holds it.
+struct Visit {
+    /// The number by which observers know it.
+    number: u64,
+    client: usize,
+    user: String,
+    timeout: Option<Duration>,
+    demand: Demand,
+    /// `None` if no limit can concern it.
+    ticket: Option<Ticket>,
+}
 
 /// The limiter of one process, and its open tickets.
 #[derive(Default)]
@@ -43,24 +60,22 @@ pub(super) struct Admissions {
     clock: Time,
     swept_at: Time,
     last_number: u64,
-    calls: BTreeMap<CallId, Numbered>,
+    calls: BTreeMap<CallId, Visit>,
     streams: BTreeMap<StreamId, Watches>,
-}
-
-impl Admissions {
-    /// A simulated shell also works during a pause, at whose end a frozen clock is set back. The
-    /// clock of a real one never goes back.
-    fn advance(&mut self, clock: Time) -> Time {
-        self.clock = self.clock.max(clock);
-        self.clock
-    }
 }
 
 #[derive(Default)]
 struct Watches {
+    /// The messages that the state has not got yet. The first is the creation that waits.
+    unread: VecDeque<pb::WatchRequest>,
+    waiting: Option<Visit>,
     /// The creations without a response, in order.
-    asked: VecDeque<Decision>,
-    open: BTreeMap<i64, Numbered>,
+    asked: VecDeque<Result<Option<Visit>, Refused>>,
+    open: BTreeMap<i64, Visit>,
+}
+
+fn address_of(client: usize) -> Ipv4Addr {
+    Ipv4Addr::new(10, 0, 0, (client % ADDRESSES) as u8)
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
@@ -71,38 +86,83 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    fn admit(&mut self, client: usize, node: usize, user: &str, asked: Asked<'_>) -> Decision {
-        let clock = self.nodes[node].clock.local(self.now());
-        let Some(own) = self.clients.admissions.get_mut(&node) else { return Ok(None) };
-        let Some(view) = self.nodes[node].view.clone() else { return Ok(None) };
-        let (facts, address) = (view.facts(), Ipv4Addr::new(10, 0, 0, (client % ADDRESSES) as u8));
-        let demand = match asked {
+    /// A simulated shell also works during a pause, at whose end a frozen clock is set back. The
+    /// clock of a real one never goes back.
+    fn admissions_of(&mut self, node: usize) -> Option<&mut Admissions> {
+        let clock = self.nodes[node].clock.local(self.queue.now());
+        let own = self.clients.admissions.get_mut(&node)?;
+        own.clock = own.clock.max(clock);
+        Some(own)
+    }
+
+    /// A member without a limiter or a view admits everything, without a visit.
+    fn begin_visit(
+        &mut self,
+        client: usize,
+        node: usize,
+        user: String,
+        timeout: Option<Duration>,
+        asked: Asked<'_>,
+    ) -> Option<Visit> {
+        let view = self.nodes[node].view.clone()?;
+        let own = self.admissions_of(node)?;
+        let mut demand = match asked {
             Asked::Call(Operation::Range(range)) => Demand::of_range(range),
             Asked::Call(Operation::Request(request)) => Demand::of_request(request),
             Asked::Watch(create) => Demand::of_watch(create),
         };
-        let clock = own.advance(clock);
+        demand.size(view.kv());
+        let address = Some(address_of(client).into());
+        let who = Client { address, user: user.as_str().into(), ..Client::default() };
+        let is_concerned = Limiter::is_concerned(view.facts(), &user, &demand);
+        let ticket = is_concerned.then(|| Ticket::new(own.clock, who, &demand, timeout, 0));
+        own.last_number += 1;
+        Some(Visit { number: own.last_number, client, user, timeout, demand, ticket })
+    }
+
+    fn decide(&mut self, node: usize, visit: &mut Visit, asked: Asked<'_>) -> Decision {
+        let admitted = Decision::Admit { reported: None };
+        let Some(view) = self.nodes[node].view.clone() else { return admitted };
+        let Some(own) = self.admissions_of(node) else { return admitted };
+        let (facts, clock) = (view.facts(), own.clock);
         if own.swept_at + SWEEP_INTERVAL <= clock {
             own.swept_at = clock;
             own.limiter.sweep(facts);
         }
-        let who = Client { address: Some(address.into()), user: user.into(), ..Client::default() };
-        let admitted = own.limiter.admit(clock, facts, &who, &demand);
-        own.last_number += 1;
-        let (number, refused_by) = (own.last_number, admitted.as_ref().err().map(|it| &*it.limit));
-        let seen = Admission { facts, clock, number, user, address, asked, refused_by };
-        self.tell_shell(&ShellObservation::Admission(&seen));
-        match admitted {
-            Ok(ticket) => {
-                ticket.reported.iter().for_each(|_| self.count_fired("reported-by-limit"));
-                Ok(Some((number, ticket)))
+        let Visit { number, client, ref user, timeout, ref demand, ref mut ticket } = *visit;
+        let admit = |ticket| own.limiter.admit(clock, facts, ticket, demand);
+        let decision = ticket.as_mut().map_or(admitted, admit);
+        let (mut refused_by, mut waits_for) = (None, None);
+        match &decision {
+            Decision::Admit { reported: None } => {}
+            Decision::Admit { .. } => self.count_fired("reported-by-limit"),
+            Decision::Wait { limit, .. } => {
+                self.count_fired("delayed-by-limit");
+                waits_for = Some(&**limit);
             }
-            Err(refused) => {
+            Decision::Refuse(refused) => {
                 self.note(Some(node), || format!("c{client}: {}", refused.text));
                 self.count_fired("refused-by-limit");
-                Err(refused)
+                refused_by = Some(&*refused.limit);
             }
         }
+        let kept = demand.touches.iter().filter(|touch| touch.keeps_value);
+        let kept_bytes = &Vec::from_iter(kept.map(|touch| (touch.key.clone(), touch.bytes)));
+        let address = address_of(client);
+        let seen = Admission {
+            facts,
+            clock,
+            number,
+            user,
+            address,
+            asked,
+            refused_by,
+            waits_for,
+            timeout,
+            kept_bytes,
+        };
+        self.tell_shell(&ShellObservation::Admission(&seen));
+        decision
     }
 
     /// The name in a call's certificate, or the user of its token.
@@ -119,87 +179,167 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
+    fn readmit_after(&mut self, node: usize, pause: Duration, waiter: Waiter) {
+        let event = Event::Readmit(node, self.nodes[node].boot, waiter);
+        self.queue.push(self.now() + pause.as_nanos() as u64, Class::Client, event);
+    }
+
+    pub(in crate::world) fn readmit(&mut self, node: usize, waiter: Waiter) {
+        match waiter {
+            Waiter::Call(call, operation) => {
+                // Its client may have left.
+                let visit = self.admissions_of(node).and_then(|own| own.calls.remove(&call));
+                visit.into_iter().for_each(|it| self.decide_on_call(node, call, it, &operation));
+            }
+            Waiter::Stream(stream) => {
+                let visit = self.watches_of(node, stream).and_then(|it| it.waiting.take());
+                visit
+                    .into_iter()
+                    .for_each(|it| self.read_messages(it.client, node, stream, Some(it)));
+            }
+        }
+    }
+
+    /// Serves a call when the limits admit it.
     pub(super) fn admit_call(
         &mut self,
         client: usize,
         node: usize,
         call: CallId,
-        operation: &Operation,
-    ) -> Result<(), Refusal> {
-        let user = self.user_of(node, call).unwrap_or_default();
-        let decision = self.admit(client, node, &user, Asked::Call(operation));
-        if let Some(ticket) = decision.or(Err(REFUSAL))? {
-            self.clients.admissions.entry(node).or_default().calls.insert(call, ticket);
+        operation: Operation,
+    ) {
+        if !self.clients.admissions.contains_key(&node) {
+            return self.serve(client, node, ToMember::Call(call, operation));
         }
-        Ok(())
+        let user = self.user_of(node, call).unwrap_or_default();
+        let left = |at: u64| Duration::from_nanos(at.saturating_sub(self.now()));
+        let timeout = self.told_deadline(call).map(left);
+        match self.begin_visit(client, node, user, timeout, Asked::Call(&operation)) {
+            Some(visit) => self.decide_on_call(node, call, visit, &operation),
+            None => self.serve(client, node, ToMember::Call(call, operation)),
+        }
     }
 
-    /// Returns the user of a stream's message. The state sends a refusal, so that the responses to
-    /// creations keep their order.
-    pub(super) fn admit_watch(
+    fn decide_on_call(&mut self, node: usize, call: CallId, mut visit: Visit, asked: &Operation) {
+        let (decision, client) = (self.decide(node, &mut visit, Asked::Call(asked)), visit.client);
+        self.clients.admissions.entry(node).or_default().calls.insert(call, visit);
+        match decision {
+            Decision::Admit { .. } => self.serve(client, node, ToMember::Call(call, asked.clone())),
+            // A member does not hear of a client that has left before its call arrives.
+            Decision::Wait { .. } if !self.clients.calls.contains_key(&call) => {
+                self.finish_call(node, call, &Outcome::Unknown);
+            }
+            Decision::Wait { pause, .. } => {
+                self.readmit_after(node, pause, Waiter::Call(call, Box::new(asked.clone())));
+            }
+            Decision::Refuse(_) => self.answer(node, call, Outcome::Refused(REFUSAL)),
+        }
+    }
+
+    /// Gives the state a stream's message, after those before it.
+    pub(super) fn admit_message(
         &mut self,
         client: usize,
         node: usize,
         stream: StreamId,
-        message: &pb::WatchRequest,
-    ) -> Result<AuthInfo, Refusal> {
-        let who = self.identify_watcher(client, node);
-        let Some(RequestUnion::CreateRequest(create)) = &message.request_union else { return who };
+        message: pb::WatchRequest,
+    ) {
         // The watch of a lock or an election is the server's own.
-        if self.clients.watcher_of(client).is_none() {
-            return who;
+        let is_limited = self.clients.watcher_of(client).is_some();
+        let Some(own) = self.admissions_of(node).filter(|_| is_limited) else {
+            let who = self.identify_watcher(client, node);
+            return self.give_state(node, StateInput::StreamMessage { stream, who, message });
+        };
+        let watches = own.streams.entry(stream).or_default();
+        watches.unread.push_back(message);
+        if watches.waiting.is_none() {
+            self.read_messages(client, node, stream, None);
         }
-        let user = who.as_ref().map_or("", |who| &who.user);
-        let decision = self.admit(client, node, user, Asked::Watch(create));
-        let who = if decision.is_ok() { who } else { Err(REFUSAL) };
-        if let Some(own) = self.clients.admissions.get_mut(&node) {
-            own.streams.entry(stream).or_default().asked.push_back(decision);
+    }
+
+    /// The state sends a refusal, so that the responses to creations keep their order.
+    fn read_messages(
+        &mut self,
+        client: usize,
+        node: usize,
+        stream: StreamId,
+        mut waiting: Option<Visit>,
+    ) {
+        while let Some(message) = self.watches_of(node, stream).and_then(|it| it.unread.pop_front())
+        {
+            let mut who = self.identify_watcher(client, node);
+            if let Some(RequestUnion::CreateRequest(create)) = &message.request_union {
+                let (user, asked) = (who.clone().unwrap_or_default().user, Asked::Watch(create));
+                let begin = || self.begin_visit(client, node, user.to_string(), None, asked);
+                let mut visit = waiting.take().or_else(begin);
+                let decision = visit.as_mut().map(|visit| self.decide(node, visit, asked));
+                let Some(watches) = self.watches_of(node, stream) else { return };
+                match decision {
+                    Some(Decision::Wait { pause, .. }) => {
+                        watches.unread.push_front(message);
+                        watches.waiting = visit;
+                        return self.readmit_after(node, pause, Waiter::Stream(stream));
+                    }
+                    Some(Decision::Refuse(refused)) => {
+                        watches.asked.push_back(Err(refused));
+                        who = Err(REFUSAL);
+                    }
+                    Some(Decision::Admit { .. }) | None => watches.asked.push_back(Ok(visit)),
+                }
+            }
+            self.give_state(node, StateInput::StreamMessage { stream, who, message });
         }
-        who
     }
 
     pub(super) fn finish_call(&mut self, node: usize, call: CallId, outcome: &Outcome) {
-        let own = self.clients.admissions.get_mut(&node);
-        let Some(ticket) = own.and_then(|own| own.calls.remove(&call)) else { return };
-        let (bytes, granted) = match outcome {
-            Outcome::Range(range) => (range.encoded_len(), None),
-            Outcome::Response(Response::Txn(txn)) => (txn.encoded_len(), None),
-            Outcome::Response(Response::LeaseGrant(grant)) => (0, Some(grant.id)),
-            _ => (0, None),
+        let visit = self.admissions_of(node).and_then(|own| own.calls.remove(&call));
+        let Some(mut visit) = visit else { return };
+        let bytes = match outcome {
+            Outcome::Range(range) => range.encoded_len(),
+            Outcome::Response(Response::Put(put)) => put.encoded_len(),
+            Outcome::Response(Response::Txn(txn)) => {
+                visit.demand.follow(txn.succeeded, &Part::all_of(txn));
+                txn.encoded_len()
+            }
+            _ => 0,
         };
-        self.charge(node, &ticket, bytes);
-        self.finish_ticket(node, ticket, granted);
+        self.charge(node, &mut visit, bytes as u64);
+        self.finish_visit(node, visit, Some(outcome));
     }
 
-    /// Charges a frame to its watch, which it may begin or end. A refusal gets the limit's text.
-    pub(in crate::world) fn charge_frame(
+    /// Follows the frames that begin and end watches. A refusal gets the limit's text.
+    pub(in crate::world) fn follow_frame(
         &mut self,
         node: usize,
         stream: StreamId,
         frame: &mut pb::WatchResponse,
     ) {
-        let ticket = self.watches_of(node, stream).and_then(|watches| match frame.created {
-            true => watches.asked.pop_front()?.unwrap_or_else(|refused| {
-                frame.cancel_reason = refused.text;
-                None
-            }),
-            false => watches.open.remove(&frame.watch_id),
-        });
-        let Some(ticket) = ticket else { return };
-        self.charge(node, &ticket, frame.encoded_len());
-        if frame.canceled {
-            self.finish_ticket(node, ticket, None);
-        } else if let Some(watches) = self.watches_of(node, stream) {
-            watches.open.insert(frame.watch_id, ticket);
+        let Some(watches) = self.watches_of(node, stream) else { return };
+        if !frame.created {
+            let ended = frame.canceled.then(|| watches.open.remove(&frame.watch_id)).flatten();
+            return ended.into_iter().for_each(|visit| self.finish_visit(node, visit, None));
+        }
+        match watches.asked.pop_front() {
+            Some(Err(refused)) => frame.cancel_reason = refused.text,
+            Some(Ok(Some(visit))) if frame.canceled => {
+                self.finish_visit(node, visit, Some(&Outcome::Refused(Refusal::WatchCanceled)));
+            }
+            Some(Ok(Some(mut visit))) => {
+                let Some(own) = self.admissions_of(node) else { return };
+                let settle = |ticket| own.limiter.settle(own.clock, ticket, Ending::Unknown);
+                visit.ticket.iter_mut().for_each(settle);
+                own.streams.entry(stream).or_default().open.insert(frame.watch_id, visit);
+            }
+            Some(Ok(None)) | None => {}
         }
     }
 
     pub(super) fn finish_watches(&mut self, node: usize, stream: StreamId) {
-        let own = self.clients.admissions.get_mut(&node);
-        let watches = own.and_then(|own| own.streams.remove(&stream)).unwrap_or_default();
-        let asked = watches.asked.into_iter().filter_map(|decision| decision.ok()?);
-        for ticket in asked.chain(watches.open.into_values()) {
-            self.finish_ticket(node, ticket, None);
+        let watches = self.admissions_of(node).and_then(|own| own.streams.remove(&stream));
+        let Some(Watches { waiting, asked, open, .. }) = watches else { return };
+        let asked = asked.into_iter().filter_map(|decision| decision.ok()?);
+        for visit in asked.chain(waiting).chain(open.into_values()) {
+            self.finish_visit(node, visit, None);
         }
     }
 
@@ -207,18 +347,34 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.clients.admissions.get_mut(&node)?.streams.get_mut(&stream)
     }
 
-    fn charge(&mut self, node: usize, ticket: &Numbered, bytes: usize) {
-        let (member, clock) = (self.nodes[node].id(), self.nodes[node].clock.local(self.now()));
-        let Some(own) = self.clients.admissions.get_mut(&node) else { return };
-        let (clock, number, bytes) = (own.advance(clock), ticket.0, bytes as u64);
-        own.limiter.charge(clock, &ticket.1, bytes);
+    fn charge(&mut self, node: usize, visit: &mut Visit, bytes: u64) {
+        let (member, number) = (self.nodes[node].id(), visit.number);
+        let ticket = visit.ticket.as_mut().filter(|_| bytes > 0);
+        let Some((own, ticket)) = self.admissions_of(node).zip(ticket) else { return };
+        let clock = own.clock;
+        own.limiter.charge(clock, ticket, &visit.demand, bytes);
         self.tell_shell(&ShellObservation::Charged { member, clock, number, bytes });
     }
 
-    fn finish_ticket(&mut self, node: usize, ticket: Numbered, granted: Option<i64>) {
-        let Some(own) = self.clients.admissions.get_mut(&node) else { return };
-        let (member, number) = (self.nodes[node].id(), ticket.0);
-        own.limiter.finish(ticket.1, granted.map(LeaseId));
+    /// A watch that was open has no outcome.
+    fn finish_visit(&mut self, node: usize, visit: Visit, outcome: Option<&Outcome>) {
+        let (member, number) = (self.nodes[node].id(), visit.number);
+        let Some(own) = self.admissions_of(node) else { return };
+        let granted = match outcome {
+            Some(Outcome::Response(Response::LeaseGrant(grant))) => Some(grant.id),
+            _ => None,
+        };
+        let ending = match (granted, outcome) {
+            (Some(lease), _) => Ending::Granted(LeaseId(lease)),
+            (_, None | Some(Outcome::Unknown)) => Ending::Unknown,
+            (_, Some(Outcome::Refused(refusal))) => Ending::of(*refusal),
+            (_, Some(_)) => Ending::Done(&visit.demand),
+        };
+        let clock = own.clock;
+        visit.ticket.into_iter().for_each(|ticket| own.limiter.finish(clock, ticket, ending));
+        if let Some(outcome) = outcome {
+            self.tell_shell(&ShellObservation::Served { member, clock, number, outcome });
+        }
         self.tell_shell(&ShellObservation::AdmissionEnded { member, number, granted });
     }
 }

@@ -314,15 +314,21 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.close_at_member(node, stream);
     }
 
-    /// Tells a member's state the deadline that a call carries.
-    pub(super) fn tell_deadline(&mut self, node: usize, call: CallId) {
-        let Some(open) = self.clients.calls.get(&call) else { return };
+    /// The time of the world at which a call's client gives up, if the call says so.
+    pub(super) fn told_deadline(&self, call: CallId) -> Option<u64> {
+        let open = self.clients.calls.get(&call)?;
         let is_told = matches!(open.purpose, CallPurpose::Planned(..))
             && Habits::of(open.client, &self.setup).tells_deadlines;
-        if !is_told || !self.has_etcd_clients() || !self.nodes[node].config.expires_proposals {
+        (is_told && self.has_etcd_clients()).then_some(open.attempts.gives_up_at)
+    }
+
+    /// Tells a member's state the deadline that a call carries.
+    pub(super) fn tell_deadline(&mut self, node: usize, call: CallId) {
+        let Some(deadline) = self.told_deadline(call) else { return };
+        if !self.nodes[node].config.expires_proposals {
             return;
         }
-        let at = self.nodes[node].clock.local(open.attempts.gives_up_at);
+        let at = self.nodes[node].clock.local(deadline);
         self.give_state(node, StateInput::Deadline { token: Token(call.0), at });
     }
 

@@ -211,7 +211,7 @@ fn draw_member_change(kind: MemberChange, rng: &mut Rng) -> MemberChange {
 
 /// First the initial users, roles and permissions, then auth changes of each kind, with a random
 /// rate per kind.
-fn draw_auth_changes(shape: &Shape, rng: &mut Rng) -> Vec<TimedAuthChange> {
+pub(super) fn draw_auth_changes(shape: &Shape, rng: &mut Rng) -> Vec<TimedAuthChange> {
     use AuthChange::*;
     if shape.users == 0 {
         return Vec::new();

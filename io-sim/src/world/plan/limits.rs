@@ -1,6 +1,6 @@
 //! Draws the limits that an operator sets for clients, and members whose release has none.
 
-use super::generate::{Stream, UPKEEP_MS, draw_times, sometimes};
+use super::generate::{Stream, UPKEEP_MS, draw_auth_changes, draw_times, sometimes};
 use super::numbers::{Bound, YES};
 use super::{Schedule, Setup};
 use crate::world::driver::SECOND;
@@ -8,6 +8,8 @@ use crate::world::rng::Rng;
 
 /// With so few names, a limit often replaces another.
 const NAMES: u64 = 4;
+/// Most seeds with limits have so many users besides root, so that one could harm another.
+const USERS: u64 = 3;
 
 /// The period is prime, so that each shard and the seeds with `--join` get their share.
 pub(super) const fn has_limits(seed: u64) -> bool {
@@ -20,8 +22,12 @@ impl Schedule {
         if self.setup.iter().any(Setup::changes_limits) {
             return;
         }
-        let (shape, end) = (self.plan.shape, self.plan.healing());
         let rng = &mut Stream::Limits.rng(self.plan.seed);
+        if self.plan.shape.users < USERS && !rng.one_in(4) {
+            self.plan.shape.users = USERS;
+            self.plan.auth_changes = draw_auth_changes(&self.plan.shape, rng);
+        }
+        let (shape, end) = (self.plan.shape, self.plan.healing());
         let mut times = draw_times(*rng.pick(&[1, 2, 5]) * SECOND, &shape, rng);
         times.push(rng.below(end / 2));
         for at in times {

@@ -1,5 +1,8 @@
 //! Members count their clients, keep the evidence of an incident, and hold the limits.
 
+mod fairness;
+mod kubernetes;
+
 use prost::Message as _;
 use quorate_proto::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use survey::Survey;
-pub(crate) use survey::{FIGURES_PATH, figures_page};
+pub(crate) use survey::{FIGURES_PATH, figures_page, own_limits};
 
 use super::{Answer, ServiceContext, audit, reads};
 use crate::accounts::merge_clients;

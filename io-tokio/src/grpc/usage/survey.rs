@@ -33,7 +33,7 @@ pub(super) struct Survey {
     pub(super) seconds: u32,
 }
 
-pub(super) fn own_limits(core: &CoreHandle) -> Vec<LimitStatus> {
+pub(crate) fn own_limits(core: &CoreHandle) -> Vec<LimitStatus> {
     core.with_limiter(|limiter, facts| {
         limiter.sweep(facts);
         limiter.status(facts)

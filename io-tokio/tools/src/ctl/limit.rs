@@ -200,7 +200,7 @@ fn table(limits: &[LimitStatus]) -> String {
     if limits.is_empty() {
         return "No limits are set. `limit set --help` has examples.".to_owned();
     }
-    let mut rows = vec![["NAME", "FOR", "LIMIT", "REFUSED"].map(String::from).to_vec()];
+    let mut rows = vec![["NAME", "FOR", "LIMIT", "DELAYED", "REFUSED"].map(String::from).to_vec()];
     rows.extend(limits.iter().filter_map(cells));
     format!("{}\n{SCOPE}", text::columns(&rows, 0..0).join("\n"))
 }
@@ -224,7 +224,8 @@ fn cells(status: &LimitStatus) -> Option<Vec<String>> {
         limit.leases.map(|it| format!("{} of {it} leases", status.leases)),
     ]);
     let mode = if limit.is_report_only { " (report only)" } else { "" };
-    Some(vec![text::word(&limit.name), calls, bounds, format!("{}{mode}", status.refusals)])
+    let refused = format!("{}{mode}", status.refusals);
+    Some(vec![text::word(&limit.name), calls, bounds, status.delays.to_string(), refused])
 }
 
 #[cfg(test)]

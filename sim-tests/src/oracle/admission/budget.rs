@@ -4,17 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::member::Facts;
 use quorate_core::time::Time;
+use quorate_io_sim::world::observe::Outcome;
 use quorate_io_sim::world::shell_observation::Admission;
 use quorate_proto::usage::Limit;
 
 use super::Running;
 use super::call::{Call, Kind};
+use super::ledger::Ledger;
 use crate::history::Logged;
 use crate::model::{Aside, Compaction, Model, Settings};
-
-const SECOND: u128 = 1_000_000_000;
-/// The time by which a member's rounding may move the end of a rate.
-const ROUNDING: u128 = SECOND / 10_000;
 
 /// The room that a limit has for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +23,7 @@ pub(super) enum Room {
 }
 
 impl Room {
-    const fn of(fits_surely: bool, fits_perhaps: bool) -> Self {
+    pub(super) const fn of(fits_surely: bool, fits_perhaps: bool) -> Self {
         match (fits_surely, fits_perhaps) {
             (true, _) => Self::Enough,
             (false, true) => Self::Uncertain,
@@ -66,24 +64,12 @@ impl Leases {
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     pub(super) limit: Limit,
-    /// The numbers of the calls that it has admitted.
-    admitted: BTreeSet<u64>,
-    calls: Vec<(Time, u64)>,
-    bytes: Vec<(Time, u64)>,
-    /// The leases of their puts, and whether the member knew each at that time.
+    /// The calls that it has admitted, each with the leases of its puts that the member knew.
+    admitted: BTreeMap<u64, Vec<i64>>,
+    calls: Ledger,
+    bytes: Ledger,
+    /// The leases of puts that may have been made, and whether the member surely counts each.
     leases: BTreeMap<i64, bool>,
-}
-
-/// One more fits if no period that ends now then exceeds its share by more than that of a second.
-fn room_in_rate(used: &[(Time, u64)], now: Time, per_second: u64) -> Room {
-    let fits = |burst: u128| {
-        let mut sum = 0;
-        used.iter().chain([&(now, 1)]).rev().all(|(at, amount)| {
-            sum += u128::from(*amount);
-            sum * SECOND <= (now.since(*at).as_nanos() + burst) * u128::from(per_second)
-        })
-    };
-    Room::of(fits(SECOND), fits(SECOND + ROUNDING))
 }
 
 impl Budget {
@@ -92,43 +78,57 @@ impl Budget {
     }
 
     pub(super) fn take(&mut self, seen: &Admission<'_>, call: &Call, leases: &Leases) {
-        self.admitted.insert(seen.number);
-        self.calls.push((seen.clock, 1));
-        self.bytes.push((seen.clock, call.put_bytes(&self.limit)));
-        let is_known = |id| (id, leases.count_changes(id, seen.facts) > 0);
-        self.leases.extend(call.leases(&self.limit).into_iter().map(is_known));
+        let most = call.most_use(&self.limit);
+        let known = most.leases.into_iter().filter(|id| leases.count_changes(*id, seen.facts) > 0);
+        self.admitted.insert(seen.number, known.collect());
+        // A watch that resumes is not counted while a rate is used up.
+        self.calls.set_aside(seen.clock, seen.number, 1, call.kind != Kind::ResumedWatch);
+        self.bytes.set_aside(seen.clock, seen.number, most.put_bytes, true);
     }
 
-    pub(super) fn charge(&mut self, clock: Time, number: u64, bytes: u64) {
-        self.bytes.extend(self.admitted.contains(&number).then_some((clock, bytes)));
+    pub(super) fn settle(&mut self, clock: Time, number: u64, call: &Call, outcome: &Outcome) {
+        let Some(known) = self.admitted.get(&number) else { return };
+        let [least, most] = call.real_use(&self.limit, outcome);
+        self.bytes.add(clock, most.read_bytes);
+        self.calls.settle(clock, number, least.calls, most.calls);
+        self.bytes.settle(clock, number, least.put_bytes, most.put_bytes);
+        for id in most.leases {
+            *self.leases.entry(id).or_default() |=
+                known.contains(&id) && least.leases.contains(&id);
+        }
     }
 
-    pub(super) fn room(
+    pub(super) fn room_in_rates(&self, now: Time) -> Room {
+        let calls = self.limit.calls_per_second.map(|most| self.calls.room(now, most));
+        let bytes = self.limit.bytes_per_second.map(|most| self.bytes.room(now, most));
+        calls.into_iter().chain(bytes).min().unwrap_or(Room::Enough)
+    }
+
+    /// The room in the bounds for which no call waits.
+    pub(super) fn room_in_bounds(
         &self,
-        seen: &Admission<'_>,
+        facts: &Facts,
         call: &Call,
         member: &Running,
         leases: &Leases,
     ) -> Room {
-        let (limit, exactly) = (&self.limit, |fits| Room::of(fits, fits));
-        let stored = limit.stored_bytes.filter(|_| call.put_bytes(limit) > 0).map(|most| {
-            let added: u64 = self.pending(member).chain([call]).map(|it| it.put_bytes(limit)).sum();
-            exactly(seen.facts.stored_bytes(limit.prefix()) + added <= most)
+        let limit = &self.limit;
+        let put_bytes = |call: &Call| call.most_use(limit).put_bytes;
+        let stored = limit.stored_bytes.filter(|_| put_bytes(call) > 0).map(|most| {
+            let added: u64 = self.pending(member).chain([call]).map(put_bytes).sum();
+            Room::of(facts.stored_bytes(limit.prefix()) + added <= most, call.is_rewrite())
         });
-        let watches = limit.watches.filter(|_| call.kind == Kind::Watch).map(|most| {
-            let open =
-                member.open.values().filter(|it| it.kind == Kind::Watch && it.matches(limit));
-            exactly((open.count() as u64) < most)
+        let watches = limit.watches.filter(|_| call.is_watch()).map(|most| {
+            let open = member.open.values().filter(|it| it.is_watch() && it.matches(limit));
+            Room::of((open.count() as u64) < most, false)
         });
-        let calls = limit.calls_per_second.map(|most| room_in_rate(&self.calls, seen.clock, most));
-        let bytes = limit.bytes_per_second.map(|most| room_in_rate(&self.bytes, seen.clock, most));
-        let leases = limit.leases.map(|_| self.room_for_leases(seen.facts, call, member, leases));
-        [stored, watches, calls, bytes, leases].into_iter().flatten().min().unwrap_or(Room::Enough)
+        let leases = limit.leases.map(|_| self.room_for_leases(facts, call, member, leases));
+        [stored, watches, leases].into_iter().flatten().min().unwrap_or(Room::Enough)
     }
 
     /// The calls that it has admitted, and that have not ended.
     fn pending<'a>(&self, member: &'a Running) -> impl Iterator<Item = &'a Call> {
-        member.open.iter().filter(|(number, _)| self.admitted.contains(number)).map(|it| it.1)
+        member.open.iter().filter(|(number, _)| self.admitted.contains_key(number)).map(|it| it.1)
     }
 
     /// A member may count a lease or not if its ID was used again, or before the member knew it.
@@ -139,15 +139,18 @@ impl Budget {
         member: &Running,
         leases: &Leases,
     ) -> Room {
-        let (named, is_grant) = (call.leases(&self.limit), call.kind == Kind::Grant);
+        let (named, is_grant) = (call.most_use(&self.limit).leases, call.kind == Kind::Grant);
         if named.is_empty() && !is_grant {
             return Room::Enough;
         }
         let granted = member.granted.iter().filter(|(_, grant)| grant.matches(&self.limit));
-        let mut possible: BTreeSet<i64> = named.iter().copied().collect();
-        let mut certain = possible.clone();
-        certain.retain(|id| !self.leases.contains_key(id));
-        let adds_surely = is_grant || !certain.is_empty();
+        let pending = self.pending(member).flat_map(|it| it.most_use(&self.limit).leases);
+        let mut certain: BTreeSet<i64> = pending.collect();
+        let is_new = |id: &&i64| !self.leases.contains_key(id) && !certain.contains(id);
+        let new: Vec<i64> = named.iter().filter(is_new).copied().collect();
+        let adds_surely = is_grant || !new.is_empty();
+        certain.extend(new);
+        let mut possible: BTreeSet<i64> = certain.iter().copied().chain(named).collect();
         for (id, was_known) in granted.map(|(id, _)| (id, &true)).chain(&self.leases) {
             let changes = leases.count_changes(*id, facts);
             possible.extend((changes % 2 == 1).then_some(id));

@@ -45,7 +45,7 @@ fn verdict(limit: &str, falsify: Falsify) -> String {
 fn each_bound_is_reached_and_must_then_refuse() {
     for limit in ["0 1 0 500 0", "24 0 1 3 0", "31 0 2 100 0", "24 0 3 2 0", "0 1 4 1 0"] {
         assert_eq!(verdict(limit, |_| {}), "fine", "{limit}");
-        let found = verdict(limit, |it| it.refused_by = None);
+        let found = verdict(limit, |it| (it.refused_by, it.waits_for) = (None, None));
         assert_eq!(found, "member 1 admits a call beyond limit l0", "{limit}");
     }
 }
@@ -63,7 +63,7 @@ fn refusal_needs_a_limit_that_is_reached() {
     for (limit, falsify, why) in [
         ("24 0 1 9999 0", ranges, "is not reached"),
         ("24 0 1 0 1", ranges, "is not in force for it"),
-        ("24 0 3 0 0", renewals, "must never refuse such a call"),
+        ("24 0 3 0 0", renewals, "must never hold such a call back"),
     ] {
         let due = format!("member 1 refuses a call by limit l0, which {why}");
         assert_eq!(verdict(limit, falsify), due);
@@ -75,4 +75,16 @@ fn only_removals_are_accepted_beside_members_without_limits() {
     let accepts = |bytes| check_change(&Change::QuotaBytes(bytes), &["2".into()], false);
     let found = r#"QuotaBytes(9) is accepted; the members without limits are ["2"]"#;
     assert_eq!([accepts(0), accepts(9)], [Ok(()), Err(found.into())]);
+}
+
+#[test]
+fn call_may_wait_only_for_a_rate_that_is_reached_and_must_do_so_if_that_helps() {
+    let waits: Falsify = |it| {
+        it.waits_for = matches!(it.asked, Asked::Call(Operation::Range(_))).then_some("l0");
+    };
+    let due = "member 1 delays a call by limit l0, which is not reached";
+    assert_eq!(verdict("24 0 1 9999 0", waits), due);
+    let is_refused: Falsify = |it| it.refused_by = it.waits_for.take();
+    let due = "member 1 refuses a call by limit l0, which would soon have room for it";
+    assert_eq!(verdict("24 0 1 10 0", is_refused), due);
 }

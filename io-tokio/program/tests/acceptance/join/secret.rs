@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use crate::support::background::repeat_during;
 use crate::support::ctl::Ctl;
-use crate::support::following::Following;
+use crate::support::kube::Kube;
 use crate::support::machines::{Machines, Secret};
 use crate::support::offline::{ctl, outcome, text};
 use crate::support::pki::replace;
-use crate::support::round::workspace;
-use crate::support::secured::{Pki, flag, health, secured, served_certificate};
+use crate::support::secured::{Pki, health, secured, served_certificate};
 use crate::support::wire::get;
-use crate::support::{Cluster, find_at, find_client, free_addr, let_pass, wait_for};
+use crate::support::{Cluster, find_client, free_addr, let_pass, wait_for};
 
 /// Each call is a new process, and so has a handshake of its own.
 #[test]
@@ -164,44 +163,15 @@ fn machines_join_with_certificates_of_their_own() {
 #[test]
 #[ignore = "needs kube-apiserver: .ci/release installs it"]
 fn kubernetes_api_server_works_with_issued_files_while_a_voter_is_replaced() {
-    let program = workspace().join("target/kube-apiserver/bin/kube-apiserver");
-    let (program, curl) = (find_at(program, "no kube-apiserver"), find_client("curl"));
     let mut machines = Machines::new(3, 4, &["--certificate-lifetime=20s", "--replace-after=5s"]);
     machines.start(&[0, 1, 2]);
-    let (secret, address, users) = (&machines.secret, free_addr(), machines.dir().join("users"));
-    fs::write(&users, "token,admin,admin,system:masters\n").unwrap();
-    let mut server = Command::new(program);
-    server.args([
-        format!("--etcd-servers={}", machines.cluster.endpoints()),
-        flag("etcd-cafile", &secret.authority),
-        flag("etcd-certfile", &secret.client.cert),
-        flag("etcd-keyfile", &secret.client.key),
-        format!("--secure-port={}", address.port()),
-        flag("cert-dir", &machines.dir().join("certificates")),
-        flag("token-auth-file", &users),
-        flag("service-account-key-file", &secret.client.cert),
-        flag("service-account-signing-key-file", &secret.client.key),
-        format!("--service-account-issuer=https://{address}"),
-    ]);
-    server.args(["--bind-address=127.0.0.1", "--advertise-address=127.0.0.1"]);
-    server.args(["--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.0.0.0/16"]);
-    let _server = Following::start(server);
-    let call = |path: &str, flags: &[&str]| {
-        let mut call = Command::new(&curl);
-        call.args(["-sfk", "--noproxy", "*", "--oauth2-bearer", "token"]).args(flags);
-        outcome(call.arg(format!("https://{address}/{path}")))
-    };
-    let create = |name: &str| {
-        let object = format!(r#"{{"metadata": {{"name": "{name}"}}}}"#);
-        call("api/v1/namespaces", &["--json", &object]).expect(name);
-    };
-    wait_for("the API server", || call("readyz", &[]).is_ok());
-    create("before");
+    let (_server, kube) = Kube::start(&machines, &[]);
+    kube.create_namespace("before");
     machines[0].kill();
     machines[3].spawn();
     machines.wait_for_voters(&[1, 2, 3]);
-    create("after");
-    call("api/v1/namespaces/before", &[]).unwrap();
+    kube.create_namespace("after");
+    kube.call("api/v1/namespaces/before", &[]).unwrap();
     let keys = machines.ctl(3, "get --prefix --keys-only /registry/namespaces/");
     assert!(keys.contains("/before") && keys.contains("/after"), "{keys}");
 }

@@ -23,6 +23,7 @@ pub(crate) mod go;
 pub(crate) mod held;
 pub(crate) mod history;
 pub(crate) mod http2;
+pub(crate) mod kube;
 pub(crate) mod lines;
 pub(crate) mod load;
 pub(crate) mod locks;

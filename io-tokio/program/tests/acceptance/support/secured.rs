@@ -172,11 +172,11 @@ pub(crate) fn secured<T: Read + Write>(
     StreamOwned::new(ClientConnection::new(config, server_name()).expect("a configuration"), io)
 }
 
-fn server_name() -> ServerName<'static> {
+pub(crate) fn server_name() -> ServerName<'static> {
     ServerName::try_from("localhost").expect("a name")
 }
 
-fn client_config(authority: &Path, shown: &Issued) -> ClientConfig {
+pub(crate) fn client_config(authority: &Path, shown: &Issued) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     for one in CertificateDer::pem_file_iter(authority).expect("a file") {
         roots.add(one.expect("a certificate")).expect("an authority");

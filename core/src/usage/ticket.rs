@@ -1,0 +1,130 @@
+//! What a shell holds of one call while the [`Limiter`](super::Limiter) knows it.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::meter::Share;
+use super::{Client, Demand, Kind};
+use crate::error::Refusal;
+use crate::ids::LeaseId;
+use crate::time::{Duration, Time};
+
+/// The longest wait for a rate of a call that has no deadline, and of one that has a late one.
+const WAIT_WITHOUT_DEADLINE: Duration = Duration::from_secs(5);
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// A call keeps a quarter of its time for being served, but at most this.
+const SERVING_MAX: Duration = Duration::from_secs(1);
+/// A watch that resumes waits so long at most, because all others of its stream wait behind it.
+const WAIT_OF_RESUMED_WATCH: Duration = Duration::from_millis(100);
+/// Estimates of the memory of a waiting call besides its message, and of each key in it.
+const CALL_BYTES: usize = 8 << 10;
+const TOUCH_BYTES: usize = 512;
+
+/// A call from its arrival to its end, or a watch as long as it is open.
+#[derive(Debug)]
+#[must_use = "it holds a part of its limits until it is finished"]
+pub struct Ticket {
+    /// Gives the order of arrival; 0 before the first decision.
+    pub(super) number: u64,
+    pub(super) client: Client,
+    pub(super) kind: Kind,
+    pub(super) waits_until: Time,
+    /// The memory that it holds while it waits.
+    pub(super) bytes: usize,
+    /// The meter in whose queue it waits.
+    pub(super) waits_at: Option<u64>,
+    pub(super) has_waited: bool,
+    /// What it holds of each meter, once it is admitted.
+    pub(super) shares: Vec<Share>,
+}
+
+impl Ticket {
+    /// Makes the ticket of a call that arrives now. `timeout` is the time that its client will wait.
+    pub fn new(
+        now: Time,
+        client: Client,
+        demand: &Demand,
+        timeout: Option<Duration>,
+        message_bytes: usize,
+    ) -> Self {
+        let patience = match timeout {
+            _ if demand.kind == Kind::ResumedWatch => WAIT_OF_RESUMED_WATCH,
+            Some(timeout) => WAIT_MAX.min(timeout - SERVING_MAX.min(timeout / 4)),
+            None => WAIT_WITHOUT_DEADLINE,
+        };
+        Self {
+            number: 0,
+            client,
+            kind: demand.kind,
+            waits_until: now + patience,
+            bytes: message_bytes + CALL_BYTES + TOUCH_BYTES * demand.touches.len(),
+            waits_at: None,
+            has_waited: false,
+            shares: Vec::new(),
+        }
+    }
+
+    /// Whether a rate has delayed it.
+    pub const fn has_waited(&self) -> bool {
+        self.has_waited
+    }
+}
+
+/// What the limits say to a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// It is served.
+    Admit {
+        /// The error of a limit that only reports, and would have delayed or refused it.
+        reported: Option<String>,
+    },
+    /// It is above a rate, and asks again after a pause.
+    Wait {
+        /// The limit's name.
+        limit: String,
+        /// The pause.
+        pause: Duration,
+    },
+    /// It has no effect.
+    Refuse(Refused),
+}
+
+/// A call that a limit refuses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refused {
+    /// The limit's name.
+    pub limit: String,
+    /// The error for the client.
+    pub text: String,
+    /// How long the error is held back.
+    pub delay: Duration,
+}
+
+/// How a call or a watch has ended.
+#[derive(Clone, Copy, Debug)]
+pub enum Ending<'a> {
+    /// It was answered. A transaction has [followed](Demand::follow) its response.
+    Done(&'a Demand),
+    /// It has got this lease.
+    Granted(LeaseId),
+    /// It has failed without an effect.
+    Failed,
+    /// It may have had all the effects that it asked for.
+    Unknown,
+}
+
+impl Ending<'_> {
+    /// The ending of a call that gets this error.
+    pub const fn of(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::NoRoomForAnswer
+            | Refusal::LeaderChanged
+            | Refusal::Stopped
+            | Refusal::Timeout
+            | Refusal::TimeoutDueToLeaderFail
+            | Refusal::TimeoutDueToConnectionLost
+            | Refusal::TimeoutWaitAppliedIndex => Self::Unknown,
+            _ => Self::Failed,
+        }
+    }
+}

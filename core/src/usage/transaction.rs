@@ -1,0 +1,127 @@
+//! Finds the keys of a transaction, and learns from its response which operations have run.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use prost::Message as _;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::request_op::Request as Operation;
+use quorate_proto::etcdserverpb::response_op::Response as Answer;
+
+use super::clean_up::Rewrite;
+use super::{Access, Demand, Kind, Touch};
+
+/// The place of a comparison, an operation or a nested transaction.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Place {
+    /// The transaction that has it: 0 for the outermost, and then in the order of the request.
+    txn: u32,
+    /// Whether it is in the branch of success; `None` for a comparison.
+    is_success: Option<bool>,
+    /// Its number in that branch.
+    number: u32,
+}
+
+/// The outline of the response to one operation. It outlives a response that is sent in pieces.
+#[derive(Clone, Debug, Default)]
+pub struct Part {
+    bytes: u64,
+    /// For a nested transaction: its outcome, and its parts.
+    succeeded: bool,
+    parts: Vec<Self>,
+}
+
+impl Part {
+    /// Outlines the response to an operation.
+    pub fn of(response: &pb::ResponseOp) -> Self {
+        let Some(Answer::ResponseTxn(nested)) = &response.response else {
+            return Self { bytes: response.encoded_len() as u64, ..Self::default() };
+        };
+        Self { bytes: 0, succeeded: nested.succeeded, parts: Self::all_of(nested) }
+    }
+
+    /// Outlines the responses to all operations of a transaction.
+    pub fn all_of(response: &pb::TxnResponse) -> Vec<Self> {
+        response.responses.iter().map(Self::of).collect()
+    }
+}
+
+impl Demand {
+    /// Describes a transaction. One that deletes, and otherwise only reads single keys, is a
+    /// deletion: Kubernetes and elections delete in that way.
+    pub fn of_txn(txn: &pb::TxnRequest) -> Self {
+        let (mut touches, mut nested) = (Vec::new(), Vec::new());
+        collect(txn, None, &mut touches, &mut nested);
+        let deletes = |touch: &Touch| touch.access == Access::Delete;
+        let reads_one = |touch: &Touch| touch.access == Access::Read && touch.range_end.is_empty();
+        let is_deletion =
+            touches.iter().any(deletes) && touches.iter().all(|it| deletes(it) || reads_one(it));
+        let kind = if is_deletion { Kind::Exempt } else { Kind::Call };
+        Self { kind, touches, nested: Some(nested), rewrite: Rewrite::of(txn) }
+    }
+
+    /// Whether only the parts of its response show which of its operations have run.
+    pub fn has_nested(&self) -> bool {
+        self.nested.as_ref().is_some_and(|nested| !nested.is_empty())
+    }
+
+    /// Marks the operations that a transaction has skipped, and notes what the others have read.
+    pub fn follow(&mut self, succeeded: bool, parts: &[Part]) {
+        let outermost = (succeeded, parts);
+        let mut answers = vec![];
+        let answer_of = |answers: &[_], txn: u32| match txn.checked_sub(1) {
+            None => Some(outermost),
+            Some(nested) => answers[nested as usize],
+        };
+        for place in self.nested.iter().flatten() {
+            let part = answer_of(&answers, place.txn).and_then(|answer| place.part_in(answer));
+            answers.push(part.map(|part| (part.succeeded, &part.parts[..])));
+        }
+        for touch in &mut self.touches {
+            let (place, answer) = (touch.place, answer_of(&answers, touch.place.txn));
+            touch.is_skipped = !answer.is_some_and(|(succeeded, _)| place.runs(succeeded));
+            touch.read_bytes = answer.and_then(|it| place.part_in(it)).map_or(0, |it| it.bytes);
+        }
+    }
+}
+
+impl Place {
+    fn runs(self, succeeded: bool) -> bool {
+        self.is_success.is_none_or(|is_success| is_success == succeeded)
+    }
+
+    fn part_in(self, (succeeded, parts): (bool, &[Part])) -> Option<&Part> {
+        parts.get(self.number as usize).filter(|_| self.is_success == Some(succeeded))
+    }
+}
+
+/// Decoding has bounded the depth of the transaction.
+fn collect(
+    request: &pb::TxnRequest,
+    outer: Option<bool>,
+    touches: &mut Vec<Touch>,
+    nested: &mut Vec<Place>,
+) {
+    let txn = nested.len() as u32;
+    let place = Place { txn, ..Place::default() };
+    let compared = request.compare.iter().map(|it| Touch::read(&it.key, &it.range_end));
+    touches.extend(compared.map(|touch| Touch { branch: outer, place, ..touch }));
+    for (operations, is_success) in [(&request.success, true), (&request.failure, false)] {
+        let branch = outer.or(Some(is_success));
+        for (number, operation) in (0..).zip(operations) {
+            let place = Place { txn, is_success: Some(is_success), number };
+            let touch = match &operation.request {
+                Some(Operation::RequestRange(range)) => Touch::read(&range.key, &range.range_end),
+                Some(Operation::RequestPut(put)) => Touch::put(put),
+                Some(Operation::RequestDeleteRange(delete)) => Touch::delete(delete),
+                Some(Operation::RequestTxn(inner)) => {
+                    nested.push(place);
+                    collect(inner, branch, touches, nested);
+                    continue;
+                }
+                None => continue,
+            };
+            touches.push(Touch { branch, place, ..touch });
+        }
+    }
+}
