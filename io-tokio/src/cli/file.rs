@@ -13,8 +13,8 @@
 //!
 //! See etcd v3.7.1 `server/embed/config.go` (ConfigFromFile)
 
-use super::machine_lists::{Source, WrittenList};
 use super::parse::{CliError, Named};
+use super::written_lists::{Source, WrittenList};
 use super::yaml::{self, Map, Value};
 
 /// Nested maps: the path of each, and its keys with the flags they set. An empty flag is a further
@@ -156,7 +156,7 @@ impl Content {
         Ok(())
     }
 
-    /// Notes the value if it is for a list of machines.
+    /// Notes the value if it is for a list that must be used whole.
     fn note_list(&mut self, key: &str, value: &Value) {
         let Some(flag) = Named::find(&key.to_ascii_lowercase()) else { return };
         let text = word(flag, value).filter(|_| !value.is_null()).unwrap_or_default();

@@ -15,7 +15,7 @@
 //! - A setting given both on the command line and in the environment is an error, as in etcd: one
 //!   of the two would silently lose. Empty variables count as unset.
 //! - With `--config-file`, all other flags and the environment are ignored.
-//! - None of these rules silently shortens a list of machines: see `machine_lists.rs`.
+//! - None of these rules silently shortens a list of machines or prefixes: see `written_lists.rs`.
 //! - Exit codes: 2 for unknown flags and unreadable values, 1 for settings that contradict each
 //!   other.
 //!
@@ -35,12 +35,12 @@ mod discovery;
 mod features;
 mod file;
 mod join;
-mod machine_lists;
 mod machine_names;
 mod parse;
 mod security;
 pub mod settings;
 mod table;
+mod written_lists;
 mod yaml;
 
 pub use discovery::{Discovery, SrvNames};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::accepted::{self, ACCEPTED};
-use super::machine_lists::{self, WrittenList};
 use super::table::{Flag, Flags, Section, TABLE, variable};
+use super::written_lists::{self, WrittenList};
 use super::{Called, file};
 
 /// The result of parsing a command line.
@@ -72,7 +72,7 @@ pub fn parse(
         lists.append(&mut given.lists);
     }
     let mut warnings = given.check_supported()?;
-    warnings.extend(machine_lists::check(&lists, &given.flags)?);
+    warnings.extend(written_lists::check(&lists, &given.flags)?);
     Ok(Outcome::Run { flags: Box::new(given.flags), warnings })
 }
 

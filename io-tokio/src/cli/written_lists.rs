@@ -1,9 +1,10 @@
-//! Checks that a list of machines is used whole, wherever it was written.
+//! Checks that a list of machines or of audited prefixes is used whole, wherever it was written.
 //!
-//! A machine whose list is empty or too short founds a cluster of its own. By etcd's rules that
-//! happens silently: the last of repeated values wins, an empty value counts as unset, and a
-//! configuration file replaces flags and variables. For `--join`, each such loss is an error. For
-//! etcd's flags it is a warning, because what starts etcd must start Quorate.
+//! A machine whose list is empty or too short founds a cluster of its own, and an audit log that
+//! lacks a prefix records nothing of it. By etcd's rules that happens silently: the last of
+//! repeated values wins, an empty value counts as unset, and a configuration file replaces flags
+//! and variables. For our own flags, each such loss is an error. For etcd's flags it is a warning,
+//! because what starts etcd must start Quorate.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +15,9 @@ use super::table::{Flags, variable};
 const JOIN: &str = "join";
 /// The flags that say with whom a machine forms its cluster.
 const LISTS: [&str; 4] = [JOIN, "initial-cluster", "discovery-endpoints", "discovery-srv"];
+const AUDIT_LOG: &str = "audit-log";
+/// The flags that say what is audited.
+const AUDIT: [&str; 3] = [AUDIT_LOG, "audit-write-prefix", "audit-read-prefix"];
 
 /// Where a value was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,9 +36,9 @@ pub(super) struct WrittenList {
 }
 
 impl WrittenList {
-    /// Returns `None` if that flag is no list of machines.
+    /// Returns `None` if that flag is not checked.
     pub(super) fn new(flag: &str, source: Source, value: &str) -> Option<Self> {
-        let flag = LISTS.into_iter().find(|known| *known == flag)?;
+        let flag = LISTS.into_iter().chain(AUDIT).find(|known| *known == flag)?;
         Some(Self { flag, source, value: value.to_owned() })
     }
 
@@ -50,7 +54,7 @@ impl WrittenList {
 
     pub(super) fn in_environment(environment: &BTreeMap<String, String>) -> Vec<Self> {
         let read = |flag| Self::new(flag, Source::Variable, environment.get(&variable(flag))?);
-        LISTS.into_iter().filter_map(read).collect()
+        LISTS.into_iter().chain(AUDIT).filter_map(read).collect()
     }
 
     fn place(&self) -> String {
@@ -61,20 +65,26 @@ impl WrittenList {
         }
     }
 
+    /// Whether it may be empty: templates leave empty what they do not use.
+    fn is_placeholder(&self, flags: &Flags) -> bool {
+        let is_used = |flag: &str| !used_entries(flags, flag).is_empty();
+        if AUDIT.contains(&self.flag) {
+            // Elsewhere an empty prefix means all keys, so it must not silently mean none.
+            let is_replaced = self.source == Source::Variable && is_used(self.flag);
+            return self.flag == AUDIT_LOG || !is_used(AUDIT_LOG) || is_replaced;
+        }
+        LISTS.into_iter().any(is_used) && (self.flag != JOIN || self.source == Source::Variable)
+    }
+
     /// Describes what is wrong with it, and the remedy.
     fn find_loss(&self, flags: &Flags) -> Option<&'static str> {
         let entries = list(&self.value);
         if entries.is_empty() {
-            // Templates leave empty what they do not use.
-            let has_other_list = LISTS.iter().any(|flag| !used_entries(flags, flag).is_empty());
-            let is_placeholder = self.flag != JOIN || self.source == Source::Variable;
-            if has_other_list && is_placeholder {
-                return None;
-            }
-            return Some("is empty; give it a value, or leave it out");
+            let loss = "is empty; give it a value, or leave it out";
+            return (!self.is_placeholder(flags)).then_some(loss);
         }
         if self.value.split(',').any(|entry| entry.trim().is_empty()) {
-            return Some("has an empty entry; name that machine, or remove the entry");
+            return Some("has an empty entry; fill it in, or remove it");
         }
         let used = used_entries(flags, self.flag);
         if entries.iter().all(|entry| used.contains(entry)) {
@@ -85,7 +95,9 @@ impl WrittenList {
             _ if !flags.config_file.is_empty() => {
                 "is ignored because of --config-file; move it into that file"
             }
-            _ if !flags.is_given(self.flag) => {
+            // The audit log is no list: the last value wins, as for any other flag.
+            _ if self.flag == AUDIT_LOG && flags.is_given(AUDIT_LOG) => return None,
+            _ if !flags.is_given(self.flag) || AUDIT.contains(&self.flag) => {
                 "is read as the value of the flag before it; give that flag a value"
             }
             _ => "is repeated, and loses entries; give it once, with commas between them",
@@ -99,6 +111,9 @@ fn used_entries(flags: &Flags, flag: &str) -> Vec<String> {
         "initial-cluster" if flags.is_given(flag) => list(&flags.initial_cluster),
         "discovery-endpoints" => list(&flags.discovery_endpoints),
         "discovery-srv" => list(&flags.discovery_srv),
+        AUDIT_LOG => list(&flags.audit_log),
+        "audit-write-prefix" => flags.audit_write_prefix.clone(),
+        "audit-read-prefix" => flags.audit_read_prefix.clone(),
         _ => Vec::new(),
     }
 }
@@ -109,7 +124,7 @@ pub(super) fn check(lists: &[WrittenList], flags: &Flags) -> Result<Vec<String>,
     for written in lists {
         let Some(loss) = written.find_loss(flags) else { continue };
         let text = format!("{} {loss}", written.place());
-        if written.flag == JOIN {
+        if written.flag == JOIN || AUDIT.contains(&written.flag) {
             return Err(CliError::settings(text));
         }
         warnings.push(text);
@@ -193,6 +208,40 @@ mod tests {
         ] {
             let error = read(settings).expect_err(settings);
             assert!(error.contains(expected), "{settings}: {error}");
+        }
+    }
+
+    #[test]
+    fn audit_settings_that_are_empty_or_lost_are_refused() {
+        for (settings, expected) in [
+            ("--audit-log=a --audit-read-prefix=", "--audit-read-prefix is empty"),
+            ("--audit-log=a --audit-read-prefix= --audit-read-prefix=/a/", "prefix is empty"),
+            ("--audit-log=a --audit-write-prefix=/a/,", "has an empty entry"),
+            ("--audit-log=a|ETCD_AUDIT_READ_PREFIX=", "ETCD_AUDIT_READ_PREFIX is empty"),
+            ("--audit-log=a --name --audit-read-prefix=/a/", "is read as the value"),
+            ("--name --audit-log=a", "--audit-log is read as the value"),
+            ("--audit-log=a|name: a", "--audit-log is ignored"),
+            ("ETCD_AUDIT_LOG=a|name: a", "ETCD_AUDIT_LOG is ignored"),
+            ("--audit-read-prefix=/a/|audit-log: a", "--audit-read-prefix is ignored"),
+            ("audit-log: a\naudit-read-prefix:", "file is empty"),
+            ("audit-log: a\naudit-read-prefix: /a/\naudit-read-prefix: /b/", "file loses entries"),
+            ("name: a\n---\naudit-log: a", "file loses entries"),
+            ("peer-transport-security:\n  audit-log: a", "file loses entries"),
+        ] {
+            let error = read(settings).expect_err(settings);
+            assert!(error.contains(expected), "{settings}: {error}");
+        }
+    }
+
+    #[test]
+    fn whole_or_unused_audit_settings_are_read_without_a_warning() {
+        for settings in [
+            "--audit-log=a --audit-log=b --audit-read-prefix=/a/ --audit-read-prefix=/b/",
+            "--audit-log= --audit-read-prefix=|ETCD_AUDIT_WRITE_PREFIX=",
+            "--audit-log=a --audit-read-prefix=/a/|ETCD_AUDIT_READ_PREFIX=",
+            "--audit-log=a|audit-log: a\naudit-read-prefix:\n- /a/\n- /b/",
+        ] {
+            assert_eq!(read(settings), Ok((0, Vec::new())), "{settings}");
         }
     }
 
