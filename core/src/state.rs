@@ -26,6 +26,7 @@ mod authority;
 mod autopilot_steps;
 mod backup_feed;
 mod committed;
+mod deletions;
 mod disks;
 mod downgrade;
 mod etcd_members;

@@ -62,7 +62,7 @@ use crate::disk::store::Store;
 use crate::disk::{DataDir, MemberIdentity, recovery, set_aside, staged, wal};
 use crate::driver::{CoreHandle, DriverLog, Fatal, Parts, Prepared, Running};
 use crate::http::Progress;
-use crate::logging::repeat_interval;
+use crate::logging::{AuditLog, repeat_interval};
 use crate::memory;
 use crate::metrics::Metrics;
 use crate::recording::{Recorder, record};
@@ -91,6 +91,8 @@ pub(crate) struct Opening {
     pub(crate) backup_control: backup::Control,
     /// Connects the member with the pages that answer before it serves.
     pub(crate) progress: Arc<Progress>,
+    /// Gets the keys that entries delete, from the first entry on.
+    pub(crate) audit_log: Option<Arc<AuditLog>>,
     /// Ends the waits for the data directory and for other members.
     pub(crate) stop: watch::Sender<Option<Stop>>,
 }
@@ -162,7 +164,8 @@ pub(crate) fn open_at(
     let (task, inputs) = others.open(&life, opened, &log);
     let mut replica = Replica::open(&config, found.stored, log, clock.now()).map_err(fault)?;
     inputs.into_iter().for_each(|input| replica.handle(clock.now(), input));
-    let observer = Arc::new(DriverLog::of(&config, peers.names(), metrics, settings.timeout.apply));
+    let observer = DriverLog::of(&config, peers.names(), metrics, settings.timeout.apply);
+    let observer = Arc::new(observer.with_audit_log(opening.audit_log.clone()));
     let losses = observer.losses();
     task.stop_when_outvoted(Arc::clone(&observer));
     let parts = Parts {
@@ -425,6 +428,7 @@ fn configure(
         || settings.has_join() && is_first
         || test_points::is_set("stand-first");
     config.has_backup = settings.backup.is_some();
+    config.notes_deletions = settings.audit.iter().any(|it| !it.write_prefixes.is_empty());
     config.learner_serves_watches = settings.learner_serves_watches;
     config.has_fast_failover = settings.consensus.has_fast_failover;
     config.sends_clients_away = settings.consensus.sends_clients_away;

@@ -306,6 +306,9 @@ impl Canonical for Note {
             Self::Fitness { unfit } => tag(29, out).put(unfit.map_or("", |it| it.why())),
             Self::ProposalsExpired { from } => tag(30, out).put(from),
             Self::HandsOver { to, is_chosen } => tag(31, out).put(to).put(is_chosen),
+            Self::KeysDeleted { revision, user, lease, keys } => {
+                tag(32, out).put(revision).put(user.as_str()).put(lease).put_all(keys)
+            }
         };
     }
 }

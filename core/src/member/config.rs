@@ -119,6 +119,8 @@ pub struct Config {
     /// member and the leader both need this setting, and a shell must not give the replica an input
     /// with a time from before its arrival.
     pub expires_proposals: bool,
+    /// Whether the state notes [deleted keys](super::Note::KeysDeleted), for an audit log.
+    pub notes_deletions: bool,
 }
 
 impl Default for Config {
@@ -165,6 +167,7 @@ impl Default for Config {
             keeps_lease_time: false,
             knows_limits: false,
             expires_proposals: false,
+            notes_deletions: false,
         }
     }
 }

@@ -3,10 +3,11 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 
 use super::ApplyRules;
-use crate::ids::{LogIndex, MemberId, Revision, Term};
+use crate::ids::{LeaseId, LogIndex, MemberId, Revision, Term};
 use crate::time::Duration;
 
 /// Events that an operator should find in the log file.
@@ -199,5 +200,19 @@ pub enum Note {
         to: MemberId,
         /// Whether it has chosen that member itself.
         is_chosen: bool,
+    },
+    /// An entry has deleted keys. Only with
+    /// [`Config::notes_deletions`](super::Config::notes_deletions). After a crash, an entry may be
+    /// applied and noted again.
+    #[non_exhaustive]
+    KeysDeleted {
+        /// The revision of the deletion.
+        revision: Revision,
+        /// The user who asked for it; empty without authentication, and for a lease.
+        user: String,
+        /// The lease that held the keys, if it was revoked or has expired.
+        lease: Option<LeaseId>,
+        /// All keys that existed and are gone.
+        keys: Vec<Bytes>,
     },
 }

@@ -107,6 +107,7 @@ record! {
     keeps_lease_time: bool = "33", bool::clone, identity;
     knows_limits: bool = "34", bool::clone, identity;
     expires_proposals: bool = "35", bool::clone, identity;
+    notes_deletions: bool = "36", bool::clone, identity;
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]

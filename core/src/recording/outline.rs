@@ -57,7 +57,8 @@ impl Outline {
             StateOutput::Send { to, .. } => self.put(&[16, to.get()]),
             StateOutput::ToReplica(message) => self.message(message),
             // Earlier releases wrote this format without them.
-            StateOutput::Backup { .. } | StateOutput::Note(Note::AmbiguousRole { .. }) => {}
+            StateOutput::Backup { .. }
+            | StateOutput::Note(Note::AmbiguousRole { .. } | Note::KeysDeleted { .. }) => {}
             StateOutput::Note(_) => self.put(&[17]),
             StateOutput::Halt(_) => self.put(&[18]),
         }

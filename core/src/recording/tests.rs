@@ -178,6 +178,7 @@ fn configuration_round_trips() {
         keeps_lease_time: true,
         knows_limits: true,
         expires_proposals: true,
+        notes_deletions: true,
         leader_priority: Some(-7),
         shared_log_bytes_max: 77,
         append_delay: Duration::from_millis(7),

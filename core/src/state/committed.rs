@@ -49,6 +49,9 @@ impl State {
             };
             match self.replicated.apply(self.now, entry, &reads_for) {
                 Ok(Some(mut outcome)) => {
+                    if self.config.notes_deletions {
+                        self.note_deletions(entry, &outcome);
+                    }
                     if let Some(feed) = &mut self.backup_feed {
                         // The entry names root only to have the permission.
                         if outcome.id.is_some_and(|id| self.pending.is_expiry(id)) {

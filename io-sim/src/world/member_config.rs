@@ -52,7 +52,9 @@ fn apply_setting(setup: Setup, number: usize, config: &mut Config) {
             config.auto_compaction =
                 AutoCompaction::Revisions(revisions.try_into().unwrap_or(i64::MAX));
         }
-        Setup::NoteInterval { ms } => config.note_interval = Duration::from_millis(ms),
+        Setup::NoteInterval { ms } => {
+            (config.note_interval, config.notes_deletions) = (Duration::from_millis(ms), true);
+        }
         Setup::LogBytes { bytes } => config.log_bytes_max = bytes,
         Setup::SharedLogBytes { bytes } => config.shared_log_bytes_max = bytes,
         Setup::RequestBytes { bytes } => config.request_bytes_max = bytes,

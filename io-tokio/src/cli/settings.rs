@@ -583,15 +583,7 @@ fn log_outputs(words: &str) -> Result<Vec<LogOutput>, CliError> {
              default",
         ));
     }
-    let outputs: Vec<LogOutput> = words
-        .into_iter()
-        .map(|word| match word {
-            // systemd writes the standard error of its services to the journal.
-            "default" | "stderr" | "/dev/stderr" | "systemd/journal" => LogOutput::Stderr,
-            "stdout" | "/dev/stdout" => LogOutput::Stdout,
-            path => LogOutput::File(PathBuf::from(path.strip_prefix("file://").unwrap_or(path))),
-        })
-        .collect();
+    let outputs: Vec<LogOutput> = words.into_iter().map(LogOutput::parse).collect();
     if outputs.is_empty() {
         return Err(CliError::settings("--log-outputs is empty; set default, stderr or a path"));
     }

@@ -460,8 +460,8 @@ flags! {
             "Log rotation: size in megabytes, age in days, files to keep, local time in file \
              names, compression.";
         "audit-log" => audit_log: String = "",
-            "File with a JSON line for each change of users, roles, members and limits; always \
-             rotated by --log-rotation-config-json.";
+            "File, 'stdout' or 'stderr' for a JSON line about each change of users, roles, members \
+             and limits; a file is always rotated by --log-rotation-config-json.";
         "audit-write-prefix" => audit_write_prefix: Vec<String> = "",
             "With --audit-log: also record writes below this prefix, or '*' for all; repeat it, \
              or use commas.";

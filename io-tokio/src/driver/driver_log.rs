@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::error::Misbehaviour;
 use quorate_core::ids::{ClusterId, MemberId, Term};
 use quorate_core::input::Role;
-use quorate_core::member::{Config, Note, Unfit};
+use quorate_core::member::{ApplyRules, Config, Note, Unfit};
 use quorate_proto::etcdserverpb as pb;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
@@ -14,7 +14,7 @@ use tracing::{debug, info, warn};
 use super::Observer;
 use crate::clock::since_epoch;
 use crate::disk::{AppendCost, Size};
-use crate::logging::{LastLogged, MemberNames, list};
+use crate::logging::{AuditLog, LastLogged, MemberNames, list};
 use crate::metrics::{Metrics, Op, to_gauge_value};
 use crate::mutex::Mutex;
 use crate::units::{show_bytes, show_duration};
@@ -41,6 +41,7 @@ pub struct DriverLog {
     size: Mutex<Size>,
     /// A peer may send many invalid messages.
     misbehaviour: Mutex<LastLogged<(MemberId, Misbehaviour)>>,
+    audit_log: Option<Arc<AuditLog>>,
 }
 
 /// This member has no data, but other members have.
@@ -76,7 +77,13 @@ impl DriverLog {
             outvoted_by: watch::Sender::default(),
             size: Mutex::default(),
             misbehaviour: Mutex::default(),
+            audit_log: None,
         }
+    }
+
+    /// Names the log that records deleted keys.
+    pub(crate) fn with_audit_log(self, audit_log: Option<Arc<AuditLog>>) -> Self {
+        Self { audit_log, ..self }
     }
 
     /// Subscribes to reports of lost data, which repeat until the data is back.
@@ -104,6 +111,14 @@ impl DriverLog {
             "the leader has another history, so this member refuses its entries"
         );
     }
+}
+
+fn log_new_layout(own: MemberId, rules: ApplyRules) {
+    info!(
+        "local-member-id" = %own, layout = rules.number(),
+        "the cluster has changed its store layout: do not start releases that do not know it, \
+         which refuse this data"
+    );
 }
 
 fn explain_misbehaviour(how: Misbehaviour) -> &'static str {
@@ -460,13 +475,7 @@ impl Observer for DriverLog {
             Note::DiskLow { is_low } => self.log_disk(*is_low),
             Note::DisksFull { members } => self.log_full_disks(members),
             Note::NoSnapshot { leader } => self.log_no_snapshot(*leader),
-            Note::RulesChanged { rules } => {
-                info!(
-                    "local-member-id" = %own, layout = rules.number(),
-                    "the cluster has changed its store layout: do not start releases that do not \
-                     know it, which refuse this data"
-                );
-            }
+            Note::RulesChanged { rules } => log_new_layout(own, *rules),
             Note::MemberOutdated { member, is_outdated } => {
                 self.log_outdated(*member, *is_outdated);
             }
@@ -499,6 +508,9 @@ impl Observer for DriverLog {
             }
             Note::Alarm { member, kind, raised } => self.log_alarm(*member, kind, *raised),
             Note::AmbiguousRole { role } => log_ambiguous_role(role),
+            Note::KeysDeleted { revision, user, lease, keys, .. } => {
+                self.audit_log.iter().for_each(|it| it.push_deletion(*revision, user, *lease, keys))
+            }
             _ => info!("local-member-id" = %own, ?note, "the member reports an event"),
         }
     }

@@ -154,9 +154,10 @@ impl Launch {
             threads: server.peer_threads,
             has_new_urls: self.has_new_urls,
         };
-        let member = member::open_at(&self.settings, &server.metrics, network, &self.opening);
+        let opening = Opening { audit_log, ..self.opening.clone() };
+        let member = member::open_at(&self.settings, &server.metrics, network, &opening);
         let member = member.map_err(Error::Start)?;
-        if let Some(log) = audit_log {
+        if let Some(log) = opening.audit_log {
             member.core.set_audit_log(log);
         }
         status.send_modify(|status| {
@@ -226,7 +227,7 @@ fn audit_log(settings: &Settings, metrics: &Metrics) -> Result<Option<Arc<AuditL
     let log = AuditLog::open(audit, move || dropped.add(1)).map_err(|why| {
         Error::Start(format!(
             "cannot open --audit-log {}: {why}; set a file in a directory that this user can write",
-            audit.path.display()
+            audit.output.name()
         ))
     })?;
     Ok(Some(Arc::new(log)))

@@ -22,13 +22,7 @@ use tonic::{Request, Status};
 use super::origin::Origin;
 use super::{Answer, ServiceContext};
 use crate::driver::CoreHandle;
-use crate::logging::AuditLog;
-
-/// A key, a name, a description or an error is cut after so many bytes.
-const TEXT_BYTES_MAX: usize = 1_024;
-/// Most keys that a line lists, and most bytes of them. It counts the others.
-const KEYS_MAX: usize = 256;
-const KEYS_BYTES_MAX: usize = 16 << 10;
+use crate::logging::{AuditKeys, AuditLog, escape};
 
 /// The outcome of a call that succeeded.
 pub(super) struct Done {
@@ -57,10 +51,8 @@ struct Line {
     call: &'static str,
     #[serde(skip_serializing_if = "String::is_empty")]
     detail: String,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    keys: Vec<Key>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    more_keys: Option<usize>,
+    #[serde(flatten)]
+    keys: AuditKeys,
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -77,14 +69,6 @@ enum Outcome {
     Error,
     #[default]
     Unknown,
-}
-
-#[derive(Serialize)]
-struct Key {
-    access: &'static str,
-    key: String,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    range_end: String,
 }
 
 impl ServiceContext {
@@ -106,7 +90,7 @@ impl ServiceContext {
                 Access::Read => &log.settings.read_prefixes,
                 Access::Put | Access::Delete => &log.settings.write_prefixes,
             };
-            prefixes.iter().any(|prefix| touch.overlaps(prefix.as_bytes()))
+            prefixes.iter().any(|prefix| touch.overlaps(prefix))
         };
         let touches: Vec<Touch> = touches.iter().filter(is_chosen).cloned().collect();
         if touches.is_empty() {
@@ -208,25 +192,15 @@ impl Drop for Audited {
         }
         // Comparisons come first in a transaction, and must not take the room of its writes.
         touches.sort_by_key(|touch| matches!(touch.access, Access::Read));
-        let mut bytes = 0;
-        let fits = |key: &Key| {
-            bytes += key.key.len() + key.range_end.len();
-            bytes <= KEYS_BYTES_MAX
-        };
-        line.keys = touches.iter().take(KEYS_MAX).map(Key::of).take_while(fits).collect();
-        line.more_keys = Some(touches.len() - line.keys.len()).filter(|more| *more > 0);
+        for touch in touches {
+            let access = match touch.access {
+                Access::Read => "read",
+                Access::Put => "put",
+                Access::Delete => "delete",
+            };
+            line.keys.push(access, &touch.key, &touch.range_end);
+        }
         log.push(line, *is_change && line.result == Outcome::Ok);
-    }
-}
-
-impl Key {
-    fn of(touch: &Touch) -> Self {
-        let access = match touch.access {
-            Access::Read => "read",
-            Access::Put => "put",
-            Access::Delete => "delete",
-        };
-        Self { access, key: escape(&touch.key), range_end: escape(&touch.range_end) }
     }
 }
 
@@ -261,24 +235,4 @@ pub(super) fn describe_peer(is_learner: bool, urls: &[String]) -> String {
 pub(super) fn describe_urls(urls: &[String]) -> String {
     let urls: Vec<&str> = urls.iter().filter_map(|url| url.rsplit('@').next()).collect();
     urls.join(" ")
-}
-
-/// Makes text that is still harmless after a tool such as `jq -r` has undone the escapes of JSON.
-fn escape(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes[..bytes.len().min(TEXT_BYTES_MAX + 1)].utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            match letter {
-                '"' | '\'' => text.push(letter),
-                _ => text.extend(letter.escape_debug()),
-            }
-        }
-        text.extend(chunk.invalid().escape_ascii().map(char::from));
-    }
-    if text.len() > TEXT_BYTES_MAX {
-        let end = (0..=TEXT_BYTES_MAX).rfind(|end| text.is_char_boundary(*end));
-        text.truncate(end.unwrap_or(0));
-        text.push_str("...");
-    }
-    text
 }

@@ -6,14 +6,16 @@ use futures_util::StreamExt as _;
 use quorate_core::View;
 use quorate_core::auth::AuthStore;
 use quorate_core::error::Refusal;
-use quorate_core::ids::Revision;
+use quorate_core::ids::{MemberId, Revision};
 use quorate_core::member::MemberKind;
 use quorate_proto::etcdserverpb as pb;
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::maintenance_server::Maintenance;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
+use super::audit::record;
 use super::{Answer, Answers, Credentials, ServiceContext, ask, reads, snapshot};
 use crate::status::{self, code_and_text};
 use crate::version;
@@ -26,7 +28,16 @@ impl Maintenance for ServiceContext {
     type SnapshotStream = Answers<pb::SnapshotResponse>;
 
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Answer<pb::AlarmResponse> {
-        ask!(self, Alarm, request)
+        let action = match AlarmAction::try_from(request.get_ref().action) {
+            Ok(AlarmAction::Activate) => "activate",
+            Ok(AlarmAction::Deactivate) => "deactivate",
+            Ok(AlarmAction::Get) | Err(_) => return ask!(self, Alarm, request),
+        };
+        let describe = |it: &pb::AlarmRequest| {
+            format!("{action} {}, member {}", it.alarm().as_str_name(), MemberId(it.member_id))
+        };
+        let audited = self.audit_request("Alarm", &request, describe).await;
+        record(audited, async { ask!(self, Alarm, request) }).await
     }
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Answer<pb::StatusResponse> {
@@ -47,7 +58,9 @@ impl Maintenance for ServiceContext {
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Answer<pb::MoveLeaderResponse> {
-        ask!(self, MoveLeader, request)
+        let describe = |it: &pb::MoveLeaderRequest| format!("member {}", MemberId(it.target_id));
+        let audited = self.audit_request("MoveLeader", &request, describe).await;
+        record(audited, async { ask!(self, MoveLeader, request) }).await
     }
 
     /// Responds when the defragmentation is done, so that the client can write again; after the
@@ -56,24 +69,34 @@ impl Maintenance for ServiceContext {
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Answer<pb::DefragmentResponse> {
-        self.check_call(&request, AuthStore::check_root).await?;
-        let ended = self.core.defragment().map_err(status::status)?;
-        match timeout(DEFRAGMENT_TIMEOUT, ended).await {
-            Ok(Ok(Err(fault))) => Err(Status::unknown(fault.what)),
-            Ok(Err(_)) => Err(status::status(Refusal::Stopped)),
-            Ok(Ok(Ok(()))) | Err(_) => Ok(Response::new(pb::DefragmentResponse::default())),
-        }
+        let audited = self.audit_request("Defragment", &request, |_| String::new()).await;
+        let defragmenting = async {
+            self.check_call(&request, AuthStore::check_root).await?;
+            let ended = self.core.defragment().map_err(status::status)?;
+            match timeout(DEFRAGMENT_TIMEOUT, ended).await {
+                Ok(Ok(Err(fault))) => Err(Status::unknown(fault.what)),
+                Ok(Err(_)) => Err(status::status(Refusal::Stopped)),
+                Ok(Ok(Ok(()))) | Err(_) => Ok(Response::new(pb::DefragmentResponse::default())),
+            }
+        };
+        record(audited, defragmenting).await
     }
 
     async fn downgrade(
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Answer<pb::DowngradeResponse> {
-        if DowngradeAction::try_from(request.get_ref().action).is_err() {
-            self.check_call(&request, AuthStore::check_root).await?;
-            return Err(Status::unknown("etcdserver: unknown method"));
-        }
-        ask!(self, Downgrade, request)
+        let detail = match DowngradeAction::try_from(request.get_ref().action) {
+            Ok(DowngradeAction::Validate) => return ask!(self, Downgrade, request),
+            Ok(DowngradeAction::Enable) => format!("enable {}", request.get_ref().version),
+            Ok(DowngradeAction::Cancel) => "cancel".to_owned(),
+            Err(_) => {
+                self.check_call(&request, AuthStore::check_root).await?;
+                return Err(Status::unknown("etcdserver: unknown method"));
+            }
+        };
+        let audited = self.audit_request("Downgrade", &request, |_| detail).await;
+        record(audited, async { ask!(self, Downgrade, request) }).await
     }
 
     async fn hash(&self, request: Request<pb::HashRequest>) -> Answer<pb::HashResponse> {
@@ -89,7 +112,7 @@ impl Maintenance for ServiceContext {
     ) -> Answer<Self::SnapshotStream> {
         let audited = self.audit_request("Snapshot", &request, |_| String::new()).await;
         let checked = self.check_call(&request, AuthStore::check_root).await;
-        super::audit::record(audited, async { checked.map(Response::new) }).await?;
+        record(audited, async { checked.map(Response::new) }).await?;
         let snapshot = snapshot::pin(&self.core).await?;
         let who = self.reader(&Credentials::of(&request)).await?;
         let messages = snapshot::stream(self.clone(), snapshot)?;
@@ -163,7 +186,7 @@ fn describe_alarm(alarm: &pb::AlarmMember) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::ids::{LogIndex, MemberId, Term};
+    use quorate_core::ids::{LogIndex, Term};
     use quorate_core::input::Role;
     use quorate_core::member::Facts;
 

@@ -1,118 +1,181 @@
-//! The file of `--audit-log`, with its queue and its thread. `grpc/audit.rs` makes the lines.
+//! The log of `--audit-log`. `grpc/audit.rs` makes the lines of calls.
 //!
 //! Invariants
 //! - Adding a line never waits for the file.
 //! - At most [`QUEUED_BYTES_MAX`] and [`RESERVE_BYTES`] wait. Beyond that the newest are dropped,
 //!   so that a flood cannot erase what came before it.
-//! - Every dropped line is counted, and the file tells the number as soon as it takes lines again.
 
-use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::Duration;
+use std::{fmt, io};
 
+use bytes::Bytes;
+use quorate_core::ids::{LeaseId, Revision};
 use serde::Serialize;
 use time::OffsetDateTime;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::line::stamp;
-use super::rotation::{self, Rotating};
-use super::{LastLogged, Output, Rotation};
+use super::output::Output;
+use super::writer::{FLUSH_MAX, Overflow, Policy, Writer};
+use super::{LastLogged, LogOutput, Rotation, escape, list};
+use crate::mutex::Mutex;
 
 /// Most bytes of ordinary lines that wait.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 /// More room for important lines.
 const RESERVE_BYTES: usize = 1 << 20;
-/// Longest wait for the last lines.
-const FLUSH_MAX: Duration = Duration::from_secs(5);
+/// Most keys that a line lists, and most bytes of them. It counts the others.
+const KEYS_MAX: usize = 256;
+const KEYS_BYTES_MAX: usize = 16 << 10;
 
 /// The settings of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AuditSettings {
-    pub(crate) path: PathBuf,
+    pub(crate) output: LogOutput,
     pub(crate) rotation: Rotation,
-    pub(crate) write_prefixes: Vec<String>,
-    pub(crate) read_prefixes: Vec<String>,
+    pub(crate) write_prefixes: Vec<Vec<u8>>,
+    pub(crate) read_prefixes: Vec<Vec<u8>>,
 }
 
 /// An open audit log. Its thread ends when this is dropped.
 pub(crate) struct AuditLog {
     pub(crate) settings: AuditSettings,
-    queue: Sender<Queued>,
-    counts: Arc<Counts>,
+    writer: Writer,
 }
 
-enum Queued {
-    Line(Vec<u8>),
-    /// Is answered when all earlier lines are written.
-    Flush(Sender<()>),
+/// The keys that a line lists.
+#[derive(Default, Serialize)]
+pub(crate) struct AuditKeys {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    keys: Vec<Key>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    more_keys: Option<usize>,
+    #[serde(skip)]
+    bytes: usize,
 }
 
-struct Counts {
-    queued_bytes: AtomicUsize,
-    /// Dropped lines that the file has not told of yet.
-    untold: AtomicU64,
-    on_drop: Box<dyn Fn() + Send + Sync>,
+#[derive(Serialize)]
+struct Key {
+    access: &'static str,
+    key: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    range_end: String,
 }
 
-impl Counts {
-    fn note_dropped(&self) {
-        self.untold.fetch_add(1, Ordering::Relaxed);
-        (self.on_drop)();
+impl AuditKeys {
+    /// Adds a key or a range. From the first one that does not fit, they are only counted.
+    pub(crate) fn push(&mut self, access: &'static str, key: &[u8], range_end: &[u8]) {
+        if let Some(more) = &mut self.more_keys {
+            *more += 1;
+            return;
+        }
+        let key = Key { access, key: escape(key), range_end: escape(range_end) };
+        self.bytes += key.key.len() + key.range_end.len();
+        match self.keys.len() < KEYS_MAX && self.bytes <= KEYS_BYTES_MAX {
+            true => self.keys.push(key),
+            false => self.more_keys = Some(1),
+        }
     }
 }
 
+/// The line about the keys that one revision has removed. It has the fields of a call's line.
+#[derive(Serialize)]
+struct Deletion {
+    user: String,
+    address: (),
+    call: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    detail: Option<String>,
+    #[serde(flatten)]
+    keys: AuditKeys,
+    revision: i64,
+    result: &'static str,
+}
+
 impl AuditLog {
-    /// Opens the file for appending. Calls `on_drop` for each line that does not reach it.
+    /// Opens the output for appending. Calls `on_drop` for each line that does not reach it.
     pub(crate) fn open(
         settings: &AuditSettings,
         on_drop: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<Self> {
-        let output = open_output(&settings.path, settings.rotation)?;
-        let counts = Arc::new(Counts {
-            queued_bytes: AtomicUsize::new(0),
-            untold: AtomicU64::new(0),
-            on_drop: Box::new(on_drop),
-        });
-        let (queue, queued) = channel();
-        let logged = LastLogged::default();
-        let mut writer = Writer { output, counts: Arc::clone(&counts), logged };
-        crate::background::start_loop("audit log", move || writer.run(&queued))?;
-        Ok(Self { settings: settings.clone(), queue, counts })
+        let output = Output::open(&settings.output, Some(settings.rotation))?;
+        let show = |prefixes: &[Vec<u8>]| list(prefixes.iter().map(|it| escape(it) + "*"));
+        info!(
+            "audit-log" = settings.output.name(),
+            "audit-write-prefix" = show(&settings.write_prefixes),
+            "audit-read-prefix" = show(&settings.read_prefixes),
+            "the audit log records administration, and calls for keys with these prefixes"
+        );
+        Self::start(output, settings, on_drop)
+    }
+
+    fn start(
+        output: Output,
+        settings: &AuditSettings,
+        on_drop: impl Fn() + Send + Sync + 'static,
+    ) -> io::Result<Self> {
+        let logged = Mutex::new(LastLogged::default());
+        let policy = Policy {
+            thread: Some("audit log"),
+            overflow: Overflow::DropNewest,
+            stall_max: FLUSH_MAX,
+            notice: Box::new(|dropped| encode_line(&serde_json::json!({ "dropped": dropped }))),
+            on_drop: Box::new(move |error| {
+                on_drop();
+                if logged.lock().is_due(error.kind()) {
+                    warn!(%error, "dropping lines of the audit log; check the disk of --audit-log");
+                }
+            }),
+        };
+        Ok(Self { settings: settings.clone(), writer: Writer::start(output, policy)? })
     }
 
     /// Adds a line of the time and these fields.
     pub(crate) fn push(&self, fields: &impl Serialize, is_important: bool) {
-        let line = encode_line(fields);
         let bytes_max = QUEUED_BYTES_MAX + if is_important { RESERVE_BYTES } else { 0 };
-        let queued_bytes = self.counts.queued_bytes.fetch_add(line.len(), Ordering::Relaxed);
-        if queued_bytes + line.len() > bytes_max {
-            self.counts.queued_bytes.fetch_sub(line.len(), Ordering::Relaxed);
-            self.counts.note_dropped();
-        } else if self.queue.send(Queued::Line(line)).is_err() {
-            self.counts.note_dropped();
-        }
+        self.writer.push(encode_line(fields), bytes_max);
     }
 
-    /// Waits until all lines are written, unless the file stalls.
+    /// Records those of the deleted keys that have a chosen prefix.
+    pub(crate) fn push_deletion(
+        &self,
+        revision: Revision,
+        user: &str,
+        lease: Option<LeaseId>,
+        deleted: &[Bytes],
+    ) {
+        let prefixes = &self.settings.write_prefixes;
+        let mut keys = AuditKeys::default();
+        for key in deleted.iter().filter(|key| prefixes.iter().any(|it| key.starts_with(it))) {
+            keys.push("delete", key, &[]);
+        }
+        if keys.keys.is_empty() {
+            return;
+        }
+        let line = Deletion {
+            user: escape(user.as_bytes()),
+            address: (),
+            call: if lease.is_some() { "LeaseEnded" } else { "KeysDeleted" },
+            detail: lease.map(|lease| format!("lease {:016x}", lease.get())),
+            keys,
+            revision: revision.get(),
+            result: "ok",
+        };
+        self.push(&line, false);
+    }
+
+    /// Waits until all lines are written, unless the output stalls.
     pub(crate) fn flush(&self) {
-        let (answer, answered) = channel();
-        let _ = self.queue.send(Queued::Flush(answer));
-        if answered.recv_timeout(FLUSH_MAX).is_err() {
-            warn!("the audit log lacks its last lines, because its file did not take them in time");
+        let lines = self.writer.flush();
+        if lines > 0 {
+            warn!(lines, "the audit log lacks its last lines, because its file did not take them");
         }
     }
 }
 
-fn open_output(path: &Path, rotation: Rotation) -> io::Result<Output> {
-    // Rotation renames the path, which would break a pipe or a link such as /dev/stdout.
-    if fs::symlink_metadata(path).is_ok_and(|found| !found.is_file()) {
-        return rotation::open(path).map(Output::File);
+impl fmt::Debug for AuditLog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.settings.fmt(f)
     }
-    Rotating::open(path, rotation).map(Output::Rotating)
 }
 
 fn encode_line(fields: &impl Serialize) -> Vec<u8> {
@@ -128,38 +191,5 @@ fn encode_line(fields: &impl Serialize) -> Vec<u8> {
     line
 }
 
-struct Writer {
-    output: Output,
-    counts: Arc<Counts>,
-    logged: LastLogged<io::ErrorKind>,
-}
-
-impl Writer {
-    fn run(&mut self, queued: &Receiver<Queued>) {
-        for next in queued {
-            self.tell_dropped();
-            match next {
-                Queued::Line(line) => self.write(&line),
-                Queued::Flush(answer) => _ = answer.send(()),
-            }
-        }
-    }
-
-    fn write(&mut self, line: &[u8]) {
-        if let Err(error) = self.output.write_line(line) {
-            self.counts.note_dropped();
-            if self.logged.is_due(error.kind()) {
-                warn!(%error, "dropping lines of the audit log; check the disk of --audit-log");
-            }
-        }
-        self.counts.queued_bytes.fetch_sub(line.len(), Ordering::Relaxed);
-    }
-
-    fn tell_dropped(&mut self) {
-        let dropped = self.counts.untold.load(Ordering::Relaxed);
-        let line = || encode_line(&serde_json::json!({ "dropped": dropped }));
-        if dropped > 0 && self.output.write_line(&line()).is_ok() {
-            self.counts.untold.fetch_sub(dropped, Ordering::Relaxed);
-        }
-    }
-}
+#[cfg(test)]
+mod tests;

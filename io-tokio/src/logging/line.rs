@@ -9,7 +9,8 @@ use time::macros::format_description;
 use tracing::Event;
 use tracing::field::{Field, Visit};
 
-use super::LogLevel;
+use super::escape::escape_line;
+use super::{LogFormat, LogLevel};
 
 const STAMP: &[BorrowedFormatItem<'_>] =
     format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]");
@@ -39,8 +40,26 @@ impl Line {
         line
     }
 
+    /// Makes the notice of dropped lines. It is no event, since it concerns only one output.
+    pub(super) fn of_dropped(dropped: u64, now: OffsetDateTime) -> Self {
+        Self {
+            level: LogLevel::Warn,
+            stamp: stamp(now),
+            caller: caller(Some(file!()), Some(line!())),
+            message: "dropped log lines, because this output was not read or was full".to_owned(),
+            fields: vec![("dropped", dropped.into())],
+        }
+    }
+
+    pub(super) fn text(&self, format: LogFormat) -> String {
+        escape_line(&match format {
+            LogFormat::Json => self.json(),
+            LogFormat::Console => self.console(),
+        })
+    }
+
     /// Formats the event as one JSON object.
-    pub(super) fn json(&self) -> String {
+    fn json(&self) -> String {
         let mut text = String::with_capacity(256);
         // Written by hand to keep etcd's order of fields: a map would sort them.
         let _ = write!(
@@ -59,7 +78,7 @@ impl Line {
     }
 
     /// Formats the event as columns between tabs, with its fields as one JSON object at the end.
-    pub(super) fn console(&self) -> String {
+    fn console(&self) -> String {
         let message = self.message.replace(['\n', '\t'], " ");
         let mut text = format!("{}\t{}\t{}\t{message}", self.stamp, self.level.name(), self.caller);
         for (index, (name, value)) in self.fields.iter().enumerate() {

@@ -6,9 +6,10 @@
 //!
 //! Invariants
 //! - Every line is one valid JSON object, whatever its fields contain.
+//! - No field can control a terminal, or reorder the text of its line (`escape.rs`).
 //! - Lines are never coloured or wrapped, because tests may read them from a terminal.
 //! - Only this project's events are written, not those of libraries.
-//! - A log that cannot be written, or is not read, does not stop the server (`queue.rs`).
+//! - A log that cannot be written, or is not read, does not stop the server (`writer.rs`).
 //!
 //! Deliberately absent: sampling.
 //!
@@ -21,17 +22,19 @@ pub use crate::released::in_logging::*;
 pub use crate::renamed::in_logging::*;
 
 mod audit;
+mod escape;
 mod level;
 mod line;
 mod names;
 mod options;
-mod queue;
+mod output;
 mod repeat;
 mod rotation;
+mod writer;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -44,17 +47,18 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::Registry;
 
+use escape::escape_line;
 use line::Line;
-use queue::{AllOutputs, Queue, may_block};
+use output::Output;
+use writer::{Overflow, Policy, Writer};
 
 pub use crate::disk::store_errors::capture_store_errors;
-pub(crate) use audit::{AuditLog, AuditSettings};
+pub(crate) use audit::{AuditKeys, AuditLog, AuditSettings};
+pub(crate) use escape::{escape, is_invisible};
 pub(crate) use level::{level, set_level};
 pub use names::MemberNames;
 pub use options::{LogFormat, LogLevel, LogOutput};
-pub(crate) use queue::dropped_lines;
 pub use repeat::{LastLogged, repeat_interval};
-use rotation::Rotating;
 
 use crate::mutex::Mutex;
 pub use rotation::Rotation;
@@ -62,11 +66,14 @@ pub use rotation::Rotation;
 /// The target of events that end the process. They get the level `fatal`, above `error`.
 pub const FATAL: &str = "quorate::fatal";
 
-/// Pause after an output that does not block was full.
-const FULL_PAUSE: Duration = Duration::from_millis(10);
+/// Most bytes that wait for one output, besides one line.
+const QUEUED_BYTES_MAX: usize = 1 << 20;
+/// At the end of the process, an output is given up if it takes no line for so long.
+const STALL_MAX: Duration = Duration::from_secs(1);
 
-/// The queues of the process's log.
-static QUEUES: OnceLock<Vec<Arc<Queue>>> = OnceLock::new();
+/// The writers of the process's log, one for each output.
+static WRITERS: OnceLock<Vec<Arc<Writer>>> = OnceLock::new();
+static DROPPED: AtomicU64 = AtomicU64::new(0);
 
 /// A `tracing` layer that writes events as lines.
 #[derive(Debug)]
@@ -81,69 +88,38 @@ pub struct Lines<W> {
 #[derive(Debug)]
 pub struct Outputs(Vec<Output>);
 
-#[derive(Debug)]
-enum Output {
-    Stderr,
-    Stdout,
-    File(File),
-    Rotating(Rotating),
-}
+/// Passes each line to the writers of several outputs.
+struct Writers(Vec<Arc<Writer>>);
 
 impl Outputs {
     /// Opens all outputs; with `rotation`, files are rotated.
     pub fn open(outputs: &[LogOutput], rotation: Option<Rotation>) -> io::Result<Self> {
-        let open = |output: &LogOutput| {
-            Ok(match (output, rotation) {
-                (LogOutput::Stderr, _) => Output::Stderr,
-                (LogOutput::Stdout, _) => Output::Stdout,
-                (LogOutput::File(path), Some(rotation)) => {
-                    Output::Rotating(Rotating::open(path, rotation)?)
-                }
-                (LogOutput::File(path), None) => {
-                    Output::File(OpenOptions::new().create(true).append(true).open(path)?)
-                }
-            })
-        };
-        outputs.iter().map(open).collect::<io::Result<_>>().map(Self)
+        outputs.iter().map(|it| Output::open(it, rotation)).collect::<io::Result<_>>().map(Self)
     }
-}
-
-impl Output {
-    fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
-        match self {
-            Self::Stderr => write_waiting(io::stderr().lock(), line),
-            Self::Stdout => write_waiting(io::stdout().lock(), line),
-            Self::File(file) => file.write_all(line),
-            Self::Rotating(file) => file.write_line(line),
-        }
-    }
-}
-
-/// Writes all bytes, also to an inherited pipe that is set not to block.
-fn write_waiting(mut output: impl Write, mut bytes: &[u8]) -> io::Result<()> {
-    while !bytes.is_empty() {
-        match output.write(bytes) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(written) => bytes = &bytes[written..],
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => std::thread::sleep(FULL_PAUSE),
-            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-            Err(e) => return Err(e),
-        }
-    }
-    Ok(())
 }
 
 impl Write for Outputs {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         for output in &mut self.0 {
             // One full disk must not silence the other outputs.
-            let _ = output.write_line(bytes);
+            output.write_line(line).unwrap_or_else(|error| count_dropped(&error));
         }
-        Ok(bytes.len())
+        Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stdout().lock().flush()
+        Ok(())
+    }
+}
+
+impl Write for Writers {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.0.iter().for_each(|writer| writer.push(line.to_vec(), QUEUED_BYTES_MAX));
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -193,11 +169,7 @@ impl<S: Subscriber, W: Write + Send + 'static> Layer<S> for Lines<W> {
 
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let now = OffsetDateTime::now_utc().to_offset(self.offset);
-        let line = Line::of(event, severity(event.metadata()), now);
-        let text = match self.format {
-            LogFormat::Json => line.json(),
-            LogFormat::Console => line.console(),
-        };
+        let text = Line::of(event, severity(event.metadata()), now).text(self.format);
         let mut outputs = self.outputs.lock();
         let _ = outputs.write_all(text.as_bytes());
     }
@@ -211,26 +183,54 @@ pub(crate) fn start_with(
     outputs: &[LogOutput],
     rotation: Option<Rotation>,
 ) -> io::Result<()> {
-    let (mut direct, mut queued) = (Vec::new(), Vec::new());
-    for (output, named) in Outputs::open(outputs, rotation)?.0.into_iter().zip(outputs) {
-        if may_block(named) { queued.push(output) } else { direct.push(output) }
-    }
-    let queues: Vec<Arc<Queue>> = queued.iter().map(|_| Arc::default()).collect();
-    if !install(Lines::new(level, format, AllOutputs { direct, queues: queues.clone() })) {
-        return Ok(());
-    }
-    for (mut output, queue) in queued.into_iter().zip(QUEUES.get_or_init(|| queues)) {
-        if matches!(output, Output::Stderr) {
-            queue_panics(queue);
+    // This reads the time zone, so it comes before the first thread.
+    let mut lines = Lines::new(level, format, Writers(Vec::new()));
+    let (mut writers, mut blocking_stderr) = (Vec::new(), None);
+    for output in Outputs::open(outputs, rotation)?.0 {
+        let is_blocking_stderr = output.may_block && output.is_stderr();
+        let writer = Arc::new(start_writer(output, format, lines.offset)?);
+        if is_blocking_stderr {
+            blocking_stderr = Some(Arc::clone(&writer));
         }
-        crate::background::start_loop("log output", move || queue.drain_to(&mut output))?;
+        writers.push(writer);
+    }
+    lines.outputs = Mutex::new(Writers(writers.clone()));
+    if install(lines) {
+        WRITERS.get_or_init(|| writers);
+        blocking_stderr.into_iter().for_each(queue_panics);
     }
     Ok(())
 }
 
+fn start_writer(output: Output, format: LogFormat, offset: UtcOffset) -> io::Result<Writer> {
+    let notice = move |dropped| {
+        let now = OffsetDateTime::now_utc().to_offset(offset);
+        Line::of_dropped(dropped, now).text(format).into_bytes()
+    };
+    let policy = Policy {
+        // Files on local disks are written at once, so that a process that is killed loses no line.
+        thread: output.may_block.then_some("log output"),
+        // The newest lines say why a process ends.
+        overflow: Overflow::DropOldest,
+        stall_max: STALL_MAX,
+        notice: Box::new(notice),
+        on_drop: Box::new(count_dropped),
+    };
+    Writer::start(output, policy)
+}
+
+fn count_dropped(_reason: &io::Error) {
+    DROPPED.fetch_add(1, Ordering::Relaxed);
+}
+
+/// The number of lines that did not reach an output, in this process.
+pub(crate) fn dropped_lines() -> u64 {
+    DROPPED.load(Ordering::Relaxed)
+}
+
 /// Starts a log of JSON lines on standard error, for programs without log settings.
 pub fn start_plain(level: LogLevel) -> io::Result<()> {
-    install(Lines::new(level, LogFormat::Json, Outputs(vec![Output::Stderr])));
+    install(Lines::new(level, LogFormat::Json, Outputs::open(&[LogOutput::Stderr], None)?));
     Ok(())
 }
 
@@ -242,7 +242,7 @@ pub fn start_service(level: LogLevel) -> io::Result<()> {
 
 /// Waits until the log's lines are written. Gives up an output that takes none for a second.
 pub fn flush() {
-    QUEUES.get().into_iter().flatten().for_each(|queue| queue.flush());
+    WRITERS.get().into_iter().flatten().for_each(|writer| _ = writer.flush());
 }
 
 /// Makes the value of a field that is a list, as in etcd's lines: `"urls":["a","b"]`.
@@ -253,7 +253,7 @@ pub fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> Box<[u8]> {
 
 /// Writes one line to standard error, in the format of etcd's tools, without a log being started.
 pub fn print_line(level: &str, message: &str, fields: &[(&str, &str)]) {
-    let text = |text: &str| Value::from(text).to_string();
+    let text = |text: &str| escape_line(&Value::from(text).to_string());
     let fields = fields.iter().map(|(name, value)| format!(",{}:{}", text(name), text(value)));
     let (level, message, fields) = (text(level), text(message), fields.collect::<String>());
     eprintln!("{{\"level\":{level},\"msg\":{message}{fields}}}");
@@ -272,15 +272,15 @@ fn install<W: Write + Send + 'static>(lines: Lines<W>) -> bool {
 
 /// Sends messages of panics through the queue of standard error. Writing them directly could block
 /// the thread for ever, so that a broken member would not end.
-fn queue_panics(queue: &'static Queue) {
-    std::panic::set_hook(Box::new(|panic| {
+fn queue_panics(stderr: Arc<Writer>) {
+    std::panic::set_hook(Box::new(move |panic| {
         let (thread, trace) = (std::thread::current(), Backtrace::capture());
         let mut text = format!("thread '{}' {panic}\n", thread.name().unwrap_or("<unnamed>"));
         if trace.status() == BacktraceStatus::Captured {
             text.push_str(&trace.to_string());
         }
-        queue.push(text.as_bytes());
-        queue.flush();
+        stderr.push(escape_line(&text).into_bytes(), QUEUED_BYTES_MAX);
+        stderr.flush();
     }));
 }
 

@@ -36,3 +36,24 @@ pub enum LogOutput {
     /// A file, appended to.
     File(PathBuf),
 }
+
+impl LogOutput {
+    /// Reads a destination as the flags name it.
+    pub(crate) fn parse(word: &str) -> Self {
+        match word {
+            // systemd writes the standard error of its services to the journal.
+            "default" | "stderr" | "/dev/stderr" | "systemd/journal" => Self::Stderr,
+            "stdout" | "/dev/stdout" => Self::Stdout,
+            path => Self::File(PathBuf::from(path.strip_prefix("file://").unwrap_or(path))),
+        }
+    }
+
+    /// Its name, for messages.
+    pub(crate) fn name(&self) -> String {
+        match self {
+            Self::Stderr => "stderr".to_owned(),
+            Self::Stdout => "stdout".to_owned(),
+            Self::File(path) => path.display().to_string(),
+        }
+    }
+}

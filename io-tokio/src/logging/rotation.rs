@@ -1,4 +1,4 @@
-//! A log file that is rotated when it is full.
+//! Renames a full log file, and looks after the old ones.
 //!
 //! ```text
 //! etcd.log  ── full ──> etcd-2026-01-02T15-04-05.000.log ──compress──> ....log.gz
@@ -6,19 +6,18 @@
 //! ```
 //!
 //! Invariants
-//! - A line is never split between two files.
 //! - A writer waits for a rename at most. Another thread compresses and deletes old files.
-//! - If the file cannot be rotated, it keeps growing.
-//! - Lines and compressed files ask the disk budget. If it has no room for another full file, the
-//!   oldest ones are deleted, so that the logs stop growing.
+//! - Behind a link, the file itself is renamed. No rename replaces an old file.
+//! - If the disk budget has no room for another full file, a rotation deletes as much as it adds:
+//!   the logs stop growing, but do not shrink.
 //! - New and compressed files have the owner and the mode of the file that they replace.
 //!
 //! See lumberjack v2.2 (`maxsize`, `maxage`, `maxbackups`, `localtime`, `compress`)
 
 use std::cmp::Reverse;
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::fs::{self, File, Metadata};
 use std::io::{self, BufRead as _, BufReader, Write};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, SystemTime};
@@ -82,96 +81,72 @@ impl Rotation {
     }
 }
 
-/// The current log file and its size.
+/// Rotates the file at one path. Its thread ends when this is dropped.
 #[derive(Debug)]
-pub(super) struct Rotating {
-    path: PathBuf,
+pub(super) struct Rotator {
     rotation: Rotation,
     offset: UtcOffset,
-    file: File,
-    bytes: u64,
-    /// `None` until the budget has allowed a line.
-    claim: Option<Claim>,
     /// Wakes the thread that compresses and deletes old files.
-    turned: SyncSender<()>,
+    rotated: SyncSender<()>,
 }
 
-impl Rotating {
-    /// Opens the file for appending, and starts the thread for old files.
-    pub(super) fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
-        let file = open(path)?;
-        let bytes = file.metadata()?.len();
+impl Rotator {
+    /// Starts the thread for old files.
+    pub(super) fn start(path: &Path, rotation: Rotation) -> io::Result<Self> {
         // One waiting signal is enough: the thread then looks at all old files.
-        let (turned, turns) = sync_channel(1);
+        let (rotated, rotations) = sync_channel(1);
         // The zone can only be read before other threads start.
         let offset = match rotation.is_local_time {
             true => UtcOffset::current_local_offset().unwrap_or(UtcOffset::UTC),
             false => UtcOffset::UTC,
         };
         let cleaner = Cleaner { path: path.to_owned(), rotation, offset };
-        crate::background::start_loop("log-files", move || cleaner.keep(&turns))?;
-        Ok(Self { path: path.to_owned(), rotation, offset, file, bytes, claim: None, turned })
+        crate::background::start_loop("log-files", move || cleaner.keep(&rotations))?;
+        Ok(Self { rotation, offset, rotated })
     }
 
-    /// Writes a line; rotates the file first if it is full.
-    pub(super) fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
-        if self.claim.is_none() {
-            let claim = Claim::begin(Work::LogLines, folder_of(&self.path), 0);
-            self.claim = Some(claim.map_err(io::Error::other)?);
-        }
-        self.claim.as_mut().map_or(Ok(()), |it| it.ask(line.len())).map_err(io::Error::other)?;
-        self.follow_path()?;
-        let bytes = line.len() as u64;
-        if self.bytes > 0 && self.bytes + bytes > self.rotation.bytes_max() {
-            // If that fails, because of a full disk for instance, the old file stays in use.
-            let _ = self.turn_over(OffsetDateTime::now_utc().to_offset(self.offset));
-        }
-        self.file.write_all(line)?;
-        self.bytes += bytes;
-        Ok(())
+    pub(super) fn bytes_max(&self) -> u64 {
+        self.rotation.bytes_max()
     }
 
-    /// Opens the path again if another program has moved or deleted the file.
-    fn follow_path(&mut self) -> io::Result<()> {
-        let own = self.file.metadata()?;
-        if fs::metadata(&self.path).is_ok_and(|it| (it.dev(), it.ino()) == (own.dev(), own.ino())) {
-            return Ok(());
-        }
-        match open(&self.path) {
-            Ok(file) => (self.bytes, self.file) = (file.metadata()?.len(), file),
-            // A file that was only moved still keeps the line.
-            Err(_) if own.nlink() > 0 => {}
-            Err(error) => return Err(error),
-        }
-        Ok(())
+    /// Gives the file that the path leads to the name of an old file.
+    pub(super) fn rename(&self, path: &Path) -> io::Result<()> {
+        let file = fs::canonicalize(path)?;
+        fs::rename(&file, unused_name(&file, OffsetDateTime::now_utc().to_offset(self.offset))?)
     }
 
-    fn turn_over(&mut self, now: OffsetDateTime) -> io::Result<()> {
-        let (stem, end) = name_of(&self.path);
-        let stamp = now.format(STAMP).map_err(io::Error::other)?;
-        let old = self.file.metadata()?;
-        fs::rename(&self.path, self.path.with_file_name(format!("{stem}-{stamp}{end}")))?;
-        self.file = open(&self.path)?;
-        keep_access(&self.file, &old);
-        self.bytes = 0;
-        let _ = self.turned.try_send(());
-        Ok(())
+    /// Has the old files compressed and deleted, in the background.
+    pub(super) fn clean_up(&self) {
+        let _ = self.rotated.try_send(());
     }
 }
 
-/// A new file is readable only by its owner, as etcd's rotated logs are.
-pub(super) fn open(path: &Path) -> io::Result<File> {
-    OpenOptions::new().create(true).append(true).mode(0o600).open(path)
+/// Two rotations can have the same time, since clocks are coarse and can be set back.
+fn unused_name(file: &Path, mut time: OffsetDateTime) -> io::Result<PathBuf> {
+    let (stem, end) = name_of(file);
+    loop {
+        let stamp = time.format(STAMP).map_err(io::Error::other)?;
+        let name = file.with_file_name(format!("{stem}-{stamp}{end}"));
+        if !name.exists() && !with_suffix(&name, COMPRESSED).exists() {
+            return Ok(name);
+        }
+        time += Duration::from_millis(1);
+    }
 }
 
 /// Gives a new file the owner, group and mode of the file that it replaces, as far as this process
 /// may: a log with another owner is better than none.
-fn keep_access(new: &File, old: &Metadata) {
+pub(super) fn keep_access(new: &File, old: &Metadata) {
     let _ = fchown(new, Some(old.uid()), Some(old.gid()));
     let _ = new.set_permissions(old.permissions());
 }
 
-fn folder_of(path: &Path) -> &Path {
+/// The file behind a path's links, or the path itself while there is no such file.
+pub(super) fn file_at(path: &Path) -> PathBuf {
+    fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())
+}
+
+pub(super) fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
@@ -194,32 +169,39 @@ struct Cleaner {
 
 impl Cleaner {
     /// Processes the old files of an earlier run, then after each rotation until the log is closed.
-    fn keep(&self, turns: &Receiver<()>) {
+    fn keep(&self, rotations: &Receiver<()>) {
         // After a failure, the next rotation tries again.
         let _ = self.clean_up(SystemTime::now());
-        while turns.recv().is_ok() {
-            let _ = self.clean_up(SystemTime::now());
-            let _ = self.make_room();
+        while rotations.recv().is_ok() {
+            let has_deleted = self.clean_up(SystemTime::now()).unwrap_or(false);
+            if !has_deleted {
+                let _ = self.make_room();
+            }
         }
     }
 
-    /// Deletes the oldest files if another full one does not fit, but no more than it will take.
+    /// Deletes the oldest file if another full one does not fit. Compressed files are smaller, so
+    /// more of them go, but no more than a full file takes.
     fn make_room(&self) -> io::Result<()> {
         let (mut old, bytes_max) = (self.old()?, self.rotation.bytes_max());
         old.sort_by_key(|(_, stamp)| *stamp);
         let mut freed = 0;
-        for (path, _) in old {
-            let claim = Claim::begin(Work::Diagnostics, folder_of(&self.path), bytes_max);
-            let Some(refusal) = claim.err().filter(|_| freed < bytes_max) else { break };
-            freed += fs::metadata(&path)?.len();
-            fs::remove_file(&path)?;
+        for (place, (path, _)) in old.iter().enumerate() {
+            freed += fs::metadata(path)?.len();
+            if place > 0 && freed > bytes_max {
+                break;
+            }
+            let claim = Claim::begin(Work::Diagnostics, folder_of(path), bytes_max);
+            let Err(refusal) = claim else { break };
+            fs::remove_file(path)?;
             tracing::warn!(path = %path.display(), error = %refusal, "deleted the oldest log file");
         }
         Ok(())
     }
 
-    fn clean_up(&self, now: SystemTime) -> io::Result<()> {
-        let mut old = self.old()?;
+    /// Applies the settings to the old files. Returns whether it has deleted one.
+    fn clean_up(&self, now: SystemTime) -> io::Result<bool> {
+        let (mut old, mut has_deleted) = (self.old()?, false);
         old.sort_by_key(|(_, stamp)| Reverse(*stamp));
         let age_max = Duration::from_secs(self.rotation.days_max.saturating_mul(24 * 3_600));
         // An age limit beyond the calendar means that no file is too old.
@@ -234,18 +216,20 @@ impl Cleaner {
                 // A crash may have left it.
                 let _ = fs::remove_file(with_suffix(path, UNFINISHED));
                 fs::remove_file(path)?;
+                has_deleted = true;
             } else if self.rotation.is_compressed && is_plain {
                 // A file that stays as it is must not keep older ones from being deleted.
                 let _ = compress(path);
             }
         }
-        Ok(())
+        Ok(has_deleted)
     }
 
     /// Lists the old files with the times of their rotation.
     fn old(&self) -> io::Result<Vec<(PathBuf, OffsetDateTime)>> {
-        let (stem, end) = name_of(&self.path);
-        let entries = fs::read_dir(folder_of(&self.path))?;
+        let file = file_at(&self.path);
+        let (stem, end) = name_of(&file);
+        let entries = fs::read_dir(folder_of(&file))?;
         let old = entries.filter_map(|entry| {
             let path = entry.ok()?.path();
             let name = path.file_name()?.to_string_lossy().into_owned();
@@ -327,44 +311,21 @@ mod tests {
     }
 
     #[test]
-    fn full_file_is_rotated_between_lines() {
+    fn rotations_at_the_same_time_get_different_names() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("etcd.log");
-        fs::write(&path, "from before\n").unwrap();
-        let rotation = Rotation { megabytes_max: 1, ..Rotation::default() };
-        let mut file = Rotating::open(&path, rotation).unwrap();
-        let line = [b"x".repeat(99_999), b"\n".to_vec()].concat();
-        for _ in 0..11 {
-            file.write_line(&line).unwrap();
+        for name in ["etcd-2026-01-10T12-00-00.000.log", "etcd-2026-01-10T12-00-00.001.log.gz"] {
+            fs::write(dir.path().join(name), name).unwrap();
         }
-        let names = names(dir.path());
-        assert_eq!(names.len(), 2, "{names:?}");
-        assert!(names[0].starts_with("etcd-20") && names[0].ends_with(".log"), "{names:?}");
-        let old = fs::read_to_string(dir.path().join(&names[0])).unwrap();
-        assert!(old.starts_with("from before\n") && old.ends_with("x\n") && old.len() < 1 << 20);
-        assert_eq!(fs::read(&path).unwrap(), line);
+        let now = time::macros::datetime!(2026-01-10 12:00 UTC);
+        let name = unused_name(&dir.path().join("etcd.log"), now).unwrap();
+        assert_eq!(name, dir.path().join("etcd-2026-01-10T12-00-00.002.log"));
     }
 
     #[test]
-    fn file_that_was_moved_or_deleted_is_created_again() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("etcd.log");
-        let mut file = Rotating::open(&path, Rotation::default()).unwrap();
-        fs::rename(&path, dir.path().join("moved")).unwrap();
-        for line in [b"one\n", b"two\n"] {
-            file.write_line(line).unwrap();
-            assert_eq!(fs::read(&path).unwrap(), line);
-            fs::remove_file(&path).unwrap();
-        }
-        dir.close().unwrap();
-        assert!(file.write_line(b"lost\n").is_err());
-    }
-
-    #[test]
-    fn owner_and_mode_are_kept() {
+    fn compression_keeps_owner_and_mode() {
         use std::os::unix::fs::{PermissionsExt as _, chown};
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("etcd.log");
+        let path = dir.path().join("old.log");
         fs::write(&path, "from before\n").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
         // Only root can do this; for others, the owner is this process's anyway.
@@ -374,15 +335,8 @@ mod tests {
             (found.uid(), found.gid(), found.mode())
         };
         let expected = access(&path);
-        let new = dir.path().join("new.log");
-        Rotating::open(&new, Rotation::default()).unwrap();
-        assert_eq!(access(&new).2 & 0o777, 0o600);
-        let mut file = Rotating::open(&path, Rotation::default()).unwrap();
-        file.turn_over(time::macros::datetime!(2026-01-10 12:00 UTC)).unwrap();
-        assert_eq!(access(&path), expected);
-        compress(&dir.path().join("etcd-2026-01-10T12-00-00.000.log")).unwrap();
-        let compressed = dir.path().join("etcd-2026-01-10T12-00-00.000.log.gz");
-        assert_eq!(access(&compressed), expected);
+        compress(&path).unwrap();
+        assert_eq!(access(&dir.path().join("old.log.gz")), expected);
     }
 
     #[test]

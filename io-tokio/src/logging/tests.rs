@@ -96,6 +96,31 @@ fn the_console_has_tabs_and_no_colours() {
 }
 
 #[test]
+fn control_and_bidi_characters_are_escaped_in_both_formats() {
+    let text = "ที่\u{1b}\u{7f}\u{9b}\u{202e}\u{2028}\u{e0041}";
+    let escaped = r"ที่\u001b\u007f\u009b\u202e\u2028\udb40\udc41";
+    let [json, console] = [LogFormat::Json, LogFormat::Console]
+        .map(|format| written(LogLevel::Info, format, || info!(key = text, "{text}")).remove(0));
+    for line in [&json, &console] {
+        assert_eq!(line.matches(escaped).count(), 2, "{line}");
+    }
+    assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["key"], text);
+}
+
+#[test]
+fn file_is_told_of_the_lines_that_its_full_disk_dropped() {
+    let (file, room) = (tempfile::NamedTempFile::new().unwrap(), Arc::new(Mutex::new(2)));
+    let mut output = Output::open(&LogOutput::File(file.path().to_owned()), None).unwrap();
+    output.room = Some(Arc::clone(&room));
+    let writer = start_writer(output, LogFormat::Json, UtcOffset::UTC).unwrap();
+    (0..3).for_each(|_| writer.push(b"{}\n".to_vec(), QUEUED_BYTES_MAX));
+    *room.lock() = usize::MAX;
+    assert_eq!(writer.flush(), 0);
+    let notice: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    assert_eq!(notice["dropped"], 3);
+}
+
+#[test]
 fn several_files_get_the_same_lines() {
     let folder = tempfile::tempdir().unwrap();
     let paths = ["a.log", "b.log"].map(|name| folder.path().join(name));

@@ -151,6 +151,11 @@ impl Member {
 
     /// Starts its process, and does not wait.
     pub(crate) fn spawn(&mut self) {
+        self.spawn_with_stdout(None);
+    }
+
+    /// Like `spawn`. Without `stdout`, standard output goes to the log.
+    pub(crate) fn spawn_with_stdout(&mut self, stdout: Option<Stdio>) {
         assert!(self.child.is_none(), "{} runs already", self.name);
         let log = OpenOptions::new().create(true).append(true).open(&self.log_path);
         let log: File = log.expect("the log file can be opened");
@@ -163,7 +168,8 @@ impl Member {
         // A proxy of this machine cannot reach the buckets of the tests.
         command.env("no_proxy", "*").env("QUORATE_TEST_POINTS", &self.points);
         command.envs(self.env.iter().cloned()).stdin(Stdio::null());
-        command.stdout(log.try_clone().expect("a second handle")).stderr(log);
+        let stdout = stdout.unwrap_or_else(|| log.try_clone().expect("a second handle").into());
+        command.stdout(stdout).stderr(log);
         let child = command.spawn();
         self.child = Some(child.unwrap_or_else(|error| panic!("{:?}: {error}", self.program)));
     }
