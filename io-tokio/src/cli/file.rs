@@ -180,6 +180,11 @@ impl Content {
             return Ok(());
         }
         self.note_list(name, value);
+        // The word below no longer shows how a number was written.
+        if let Value::Plain(text) = value {
+            let wrong = |expected| format!("{place} must be {expected}");
+            self.warnings.extend(super::numbers::check(flag, text).map_err(wrong)?);
+        }
         let word = match value {
             value if value.is_null() => return Ok(()),
             Value::List(values) if values.is_empty() => return Ok(()),

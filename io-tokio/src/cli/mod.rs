@@ -36,6 +36,7 @@ mod features;
 mod file;
 mod join;
 mod machine_names;
+mod numbers;
 mod parse;
 mod security;
 pub mod settings;
@@ -45,6 +46,8 @@ mod yaml;
 
 pub use discovery::{Discovery, SrvNames};
 pub use features::Feature;
+#[cfg(feature = "internal")]
+pub use numbers::is_misread_as_octal;
 pub use parse::{CliError, Outcome, help, parse};
 pub use security::secure_clients;
 pub use table::{Flag, Flags, Section};

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use super::accepted::{self, ACCEPTED};
 use super::table::{Flag, Flags, Section, TABLE, variable};
 use super::written_lists::{self, WrittenList};
-use super::{Called, file};
+use super::{Called, file, numbers};
 
 /// The result of parsing a command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,6 +141,7 @@ impl Named {
 
 impl ParsedFlags {
     fn set(&mut self, flag: Named, word: &str) -> Result<(), &'static str> {
+        self.warnings.extend(numbers::check(flag, word)?);
         match flag {
             Named::Own(own) if flag.is_own_duration() => {
                 let duration = super::parse_duration_with_days(word);
