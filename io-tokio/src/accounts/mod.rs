@@ -151,7 +151,7 @@ impl Accounts {
         let (mut clients, writes) = all.into_lists();
         clients.seconds = now.since(begun).as_secs() as u32;
         let clients = Some(merge_clients([clients, rates, held], ROWS_MAX));
-        MemberFigures { clients, writes, limits: Vec::new() }
+        MemberFigures { clients, writes, ..MemberFigures::default() }
     }
 
     fn held(&self) -> ClientsResponse {

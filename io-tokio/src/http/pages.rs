@@ -155,7 +155,8 @@ impl Pages {
                 debug::answer(debug, query, &self.core.newest_facts()).await
             }
             PageKind::Figures => {
-                match figures_page(&self.core, request.uri().query().unwrap_or_default()).await {
+                let query = request.uri().query().unwrap_or_default();
+                match figures_page(&self.core, &self.metrics, query).await {
                     Some(figures) => Response::new(Full::from(figures)),
                     None => error_page(StatusCode::MISDIRECTED_REQUEST, "this is another member"),
                 }

@@ -113,7 +113,7 @@ pub struct Metrics {
     pub(crate) limit_refusals: Count,
     pub(crate) limit_delays: Count,
     /// The quota that the flag sets, and the one in force.
-    quota_backend_bytes: u64,
+    pub(crate) quota_backend_bytes: u64,
     quota: Gauge,
     features: Family<Labels, Gauge>,
     pages: Family<Labels, Count>,

@@ -70,6 +70,7 @@ mod peer_network;
 mod process_environment;
 mod proxy;
 mod python;
+mod quota_changes;
 mod random_faults;
 mod range_stream;
 mod recording;

@@ -156,7 +156,7 @@ fn top_shows_a_full_store_and_a_larger_quota_ends_it() {
     let next = "The alarm NOSPACE still refuses writes. Next: run `alarm disarm`.";
     assert_eq!(lines(&url, "limit quota 1GB")[1], next);
     ctl_all(&url, &["alarm disarm", &put]);
-    assert_eq!(as_json(&url, "limit quota default")["quota_bytes"], 50_000);
+    assert_eq!(as_json(&url, "limit quota default --force")["quota_bytes"], 50_000);
 }
 
 #[test]

@@ -10,17 +10,19 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use super::UsageService;
+use super::quota::check_room;
 use super::survey::{Survey, own_limits};
 use crate::accounts::{merge_limits, shorten};
 use crate::status::status;
-use crate::units::show_bytes;
 
 /// A change that gets lost, or that another one overtakes, is proposed again after this time.
 const RETRY: Duration = Duration::from_secs(1);
 const CHANGE_MAX: Duration = Duration::from_secs(15);
-/// The answer waits so long for the first count of a prefix.
+/// Longest wait for the first count of a prefix, or for the size of the store.
 const COUNTING_MAX: Duration = Duration::from_secs(1);
 const COUNTING_POLL: Duration = Duration::from_millis(30);
+/// A member's size in use lacks the writes of about this time.
+const SIZE_LAG: Duration = Duration::from_millis(250);
 
 impl UsageService {
     pub(crate) async fn list_limits(&self) -> LimitsResponse {
@@ -45,9 +47,23 @@ impl UsageService {
         &self,
         change: &Change,
         is_named: bool,
+        is_forced: bool,
     ) -> Result<LimitsResponse, Status> {
-        let (core, survey) = (&self.context.core, Survey::take(&self.context, 1).await);
+        let core = &self.context.core;
+        let quota_to_check = match change {
+            Change::QuotaBytes(bytes) if !is_forced => Some(*bytes),
+            _ => None,
+        };
+        if quota_to_check.is_some() {
+            self.wait_until_steady(SIZE_LAG, |facts| facts.db_size_in_use).await;
+        }
+        let survey = Survey::take(&self.context, 1).await;
         check_meant(&core.newest_facts(), change, is_named).map_err(Status::failed_precondition)?;
+        if let Some(bytes) = quota_to_check {
+            let current = core.with_facts(|facts| facts.limits().quota_bytes());
+            let wanted = Some(bytes).filter(|bytes| *bytes > 0);
+            check_room(&survey.stores, current, wanted).map_err(Status::failed_precondition)?;
+        }
         let unaware = survey.absent.iter().filter(|it| it.lacks_limits);
         let unaware: Vec<_> = unaware.map(|it| it.name.clone()).collect();
         let changing = async {
@@ -61,32 +77,33 @@ impl UsageService {
         let changed = timeout(CHANGE_MAX, changing).await.map_err(|_| status(Refusal::Timeout))?;
         changed.map_err(Status::failed_precondition)?;
         if let Change::Set(limit @ Limit { stored_bytes: Some(_), .. }) = change {
-            let _ = timeout(COUNTING_MAX, self.until_steady(limit.prefix())).await;
+            self.wait_until_steady(COUNTING_POLL, |facts| facts.stored_bytes(limit.prefix())).await;
         }
         Ok(self.describe_limits(survey))
     }
 
-    async fn until_steady(&self, prefix: &[u8]) {
-        let stored = || self.context.core.with_facts(|facts| facts.stored_bytes(prefix));
-        let mut before = None;
-        while before.replace(stored()) != before {
-            sleep(COUNTING_POLL).await;
-        }
+    async fn wait_until_steady<T: Copy + PartialEq>(
+        &self,
+        interval: Duration,
+        figure: impl Fn(&Facts) -> T,
+    ) {
+        let waiting = async {
+            let mut before = None;
+            while before.replace(self.context.core.with_facts(&figure)) != before {
+                sleep(interval).await;
+            }
+        };
+        let _ = timeout(COUNTING_MAX, waiting).await;
     }
 }
 
-/// Refuses what looks like a typing error: it would do nothing, or stop all writes.
+/// Refuses what looks like a typing error: it would do nothing.
 fn check_meant(facts: &Facts, change: &Change, is_named: bool) -> Result<(), String> {
     let users = &facts.auth.auth_store;
     match change {
         Change::Remove(name) if facts.limits().list().iter().all(|it| it.name != *name) => {
             Err(format!("there is no limit {:?}; `limit list` shows them", shorten(name)))
         }
-        Change::QuotaBytes(bytes @ 1..) if *bytes <= facts.db_size_in_use => Err(format!(
-            "the store has {} already, so a quota of {} would stop all writes",
-            show_bytes(facts.db_size_in_use),
-            show_bytes(*bytes)
-        )),
         Change::Set(Limit { user: Some(user), .. }) if users.is_enabled() => {
             let unknown = |_| format!("there is no user {:?}; see `user list`", shorten(user));
             users.roles_of(user).map(drop).map_err(unknown)

@@ -2,6 +2,7 @@
 
 mod evidence;
 mod limits;
+mod quota;
 mod survey;
 
 use std::sync::Arc;
@@ -55,7 +56,7 @@ impl UsageService {
         request: PrefixesRequest,
     ) -> Result<PrefixesResponse, Status> {
         let turn = self.walking.clone().lock_owned().await;
-        let Survey { figures, absent, seconds } = self.survey(request.seconds).await;
+        let Survey { figures, absent, seconds, .. } = self.survey(request.seconds).await;
         let writes: Vec<_> = figures.into_iter().flat_map(|it| it.writes).collect();
         let view = self.context.core.view().await.map_err(status)?;
         let store_bytes = view.facts().db_size_in_use;
@@ -100,13 +101,15 @@ impl QuorateUsage for UsageService {
             self.check_root(&request).await?;
             return Ok(Response::new(self.list_limits().await));
         };
+        let is_forced = request.get_ref().force;
         let (call, detail) = limits::describe_change(change);
+        let detail = if is_forced { detail + " force" } else { detail };
         let audited = self.context.audit_request(call, &request, |_| detail).await;
         let changing = async {
             // An outdated view could still show a user as root.
             self.context.admit(false, &request, AuthStore::check_root).await?;
             let origin = self.context.origin(request.metadata(), request.extensions()).await;
-            self.change_limits(change, !origin.user.is_empty()).await.map(Response::new)
+            self.change_limits(change, !origin.user.is_empty(), is_forced).await.map(Response::new)
         };
         audit::record(audited, changing).await
     }

@@ -7,14 +7,16 @@ use http::StatusCode;
 use prost::Message as _;
 use quorate_core::ids::MemberId;
 use quorate_proto::etcdserverpb::Member;
-use quorate_proto::usage::{Absent, LimitStatus, MemberFigures};
+use quorate_proto::usage::{Absent, LimitStatus, MemberFigures, Store};
 use tokio::time::timeout;
 
+use super::quota::MemberStore;
 use crate::accounts::HOUR;
 use crate::address::Url;
 use crate::background;
 use crate::driver::CoreHandle;
 use crate::grpc::ServiceContext;
+use crate::metrics::Metrics;
 
 /// The path on a peer port. Its query is `member=ID&seconds=N`.
 pub(crate) const FIGURES_PATH: &str = "/quorate/usage";
@@ -31,6 +33,8 @@ pub(super) struct Survey {
     pub(super) absent: Vec<Absent>,
     /// The longest time that any figures cover.
     pub(super) seconds: u32,
+    /// Of all members, except those that are known to have no limits.
+    pub(super) stores: Vec<MemberStore>,
 }
 
 pub(crate) fn own_limits(core: &CoreHandle) -> Vec<LimitStatus> {
@@ -40,20 +44,28 @@ pub(crate) fn own_limits(core: &CoreHandle) -> Vec<LimitStatus> {
     })
 }
 
-async fn own_figures(core: &CoreHandle, seconds: u32) -> MemberFigures {
+async fn own_figures(core: &CoreHandle, metrics: &Metrics, seconds: u32) -> MemberFigures {
+    let store = Store {
+        bytes_in_use: core.with_facts(|facts| facts.db_size_in_use),
+        quota_backend_bytes: Some(metrics.quota_backend_bytes).filter(|bytes| *bytes > 0),
+    };
     let (turn, core) = (core.accounts().summing.clone().lock_owned().await, core.clone());
     let summed = background::run(move || {
         let (_turn, limits) = (turn, own_limits(&core));
         MemberFigures { limits, ..core.accounts().figures(core.now(), seconds) }
     });
-    summed.await.unwrap_or_default()
+    MemberFigures { store: Some(store), ..summed.await.unwrap_or_default() }
 }
 
 /// The body of [`FIGURES_PATH`]; `None` if another member is meant.
-pub(crate) async fn figures_page(core: &CoreHandle, query: &str) -> Option<Vec<u8>> {
+pub(crate) async fn figures_page(
+    core: &CoreHandle,
+    metrics: &Metrics,
+    query: &str,
+) -> Option<Vec<u8>> {
     let start = format!("member={}&seconds=", core.with_facts(|facts| facts.member));
     let seconds = query.strip_prefix(&start)?.split('&').next()?.parse().ok()?;
-    Some(own_figures(core, seconds).await.encode_to_vec())
+    Some(own_figures(core, metrics, seconds).await.encode_to_vec())
 }
 
 impl Survey {
@@ -61,23 +73,37 @@ impl Survey {
         let facts = context.core.newest_facts();
         let others = facts.members.iter().filter(|member| member.id != facts.member.get());
         let asking = join_all(others.clone().map(|member| ask(context, member, seconds)));
-        let (own, answers) = tokio::join!(own_figures(&context.core, seconds), asking);
+        let (own, answers) =
+            tokio::join!(own_figures(&context.core, &context.metrics, seconds), asking);
         let longest = answers.iter().flatten().map(seconds_of).fold(seconds_of(&own), u32::max);
         let wanted = longest.min(if seconds == 0 { HOUR.as_secs() as u32 } else { seconds });
         let this = facts.members.iter().find(|member| member.id == facts.member.get());
         let absent = Vec::from_iter(this.and_then(|this| restarted(this, &own, wanted)));
-        let mut survey = Self { figures: vec![own], absent, seconds: longest };
+        let stores = Vec::from_iter(this.map(|this| store_of(this, &own)));
+        let mut survey = Self { figures: vec![own], absent, seconds: longest, stores };
         for (member, answer) in others.zip(answers) {
             match answer {
                 Ok(figures) => {
                     survey.absent.extend(restarted(member, &figures, wanted));
+                    survey.stores.push(store_of(member, &figures));
                     survey.figures.push(figures);
                 }
-                Err(absent) => survey.absent.push(absent),
+                Err(absent) => {
+                    if !absent.lacks_limits {
+                        let store = Err(absent.reason.clone());
+                        survey.stores.push(MemberStore { name: absent.name.clone(), store });
+                    }
+                    survey.absent.push(absent);
+                }
             }
         }
         survey
     }
+}
+
+fn store_of(member: &Member, figures: &MemberFigures) -> MemberStore {
+    let store = figures.store.ok_or_else(|| "it runs an earlier release of Quorate".to_owned());
+    MemberStore { name: member.name.clone(), store }
 }
 
 fn seconds_of(figures: &MemberFigures) -> u32 {

@@ -21,7 +21,8 @@ const SET_ABOUT: &str = "\
 Adds a limit, or replaces the whole limit of that name.
 
 A limit concerns the calls that match all of its --for flags. Deletions, compactions, renewals and
-root's administration are never refused.
+root's administration are never refused. A call above a rate waits up to a few seconds before it is
+refused. --for-prefix concerns calls whose keys lie below the prefix, not wider lists or watches.
 
   limit set jobs --for-prefix /jobs/ --stored-bytes 100MB
   limit set lister --for-address 10.0.0.7 --calls-per-second 10 --bytes-per-second 1MB
@@ -42,8 +43,13 @@ pub(super) enum Arguments {
     #[command(operands = "<name>")]
     Remove(Operands),
     /// Sets the quota of all members, such as 8GB; default returns to --quota-backend-bytes
-    #[command(operands = "<size>|default")]
-    Quota(Operands),
+    Quota {
+        /// change it even if that stops all writes, or if a member's store is not known
+        #[arg(long)]
+        force: bool,
+        #[arg(value_name = "<size>|default")]
+        operands: Vec<OsString>,
+    },
 }
 
 /// Operands and flags of `limit set`.
@@ -55,7 +61,7 @@ pub(super) struct Set {
     /// only calls from this IP address, or from a network such as 10.0.0.0/24
     #[arg(long)]
     for_address: Vec<String>,
-    /// only calls for keys with this prefix
+    /// only calls whose keys lie below this prefix, not wider lists or watches
     #[arg(long)]
     for_prefix: Vec<OsString>,
     /// most bytes below --for-prefix, history included, such as 100MB
@@ -87,16 +93,30 @@ struct Size(u64);
 fn parse_size(word: &str) -> Result<Size, String> {
     let wrong = || "write a size such as 500kB, 100MB, 1.5GB or 8GiB".to_owned();
     let unit = word.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
-    let number: f64 = word[..word.len() - unit.len()].parse().map_err(|_| wrong())?;
-    let unit = unit.trim_start().to_ascii_lowercase();
+    let (digits, unit) = (&word[..word.len() - unit.len()], unit.trim_start());
+    let number: f64 = digits.parse().map_err(|_| wrong())?;
+    let factor = bytes_per_unit(unit).ok_or_else(wrong)?;
+    let bytes = (number * factor).round();
+    let advice = match digits.split_once('.') {
+        Some((_, decimals)) if decimals.len() == 3 && number >= 1.0 => {
+            "the point could separate thousands; write a size such as 1500kB or 1.5MB"
+        }
+        Some(_) if factor == 1.0 => "a number with a point needs a unit, such as 1.5MB",
+        _ if number > 0.0 && number * factor < 1.0 => "that is less than a byte; write more, or 0",
+        _ if bytes >= i64::MAX as f64 => "that is too large; write a size such as 100MB or 8GiB",
+        _ => return Ok(Size(bytes as u64)),
+    };
+    Err(advice.to_owned())
+}
+
+fn bytes_per_unit(unit: &str) -> Option<f64> {
+    let unit = unit.to_ascii_lowercase();
     let unit = unit.strip_suffix('b').unwrap_or(&unit);
     let factor = |base: f64, units: [&str; 5]| {
         units.iter().zip(0..).find(|(it, _)| **it == unit).map(|(_, power)| base.powi(power))
     };
-    let factor = factor(1_000.0, ["", "k", "m", "g", "t"])
-        .or_else(|| factor(1_024.0, ["", "ki", "mi", "gi", "ti"]));
-    let bytes = factor.map(|it| (number * it).round()).filter(|it| *it < i64::MAX as f64);
-    bytes.map(|it| Size(it as u64)).ok_or_else(wrong)
+    factor(1_000.0, ["", "k", "m", "g", "t"])
+        .or_else(|| factor(1_024.0, ["", "ki", "mi", "gi", "ti"]))
 }
 
 fn only_operand(operands: &[OsString], usage: &str) -> Result<String, Failure> {
@@ -140,13 +160,14 @@ fn parse_change(args: Arguments) -> Result<Option<Change>, Failure> {
         Arguments::Remove(operands) => {
             Change::Remove(only_operand(&operands, "name one limit; `limit list` shows them")?)
         }
-        Arguments::Quota(operands) => {
+        Arguments::Quota { operands, .. } => {
             let usage = "name a size above 0, such as 8GB, or `default` for --quota-backend-bytes";
             let word = only_operand(&operands, usage)?;
             match parse_size(&word) {
                 Ok(Size(bytes)) if bytes > 0 => Change::QuotaBytes(bytes),
                 _ if word == "default" => Change::QuotaBytes(0),
-                _ => return Err(Failure::usage(usage)),
+                Ok(_) => return Err(Failure::usage(usage)),
+                Err(advice) => return Err(Failure::usage(format!("{advice}; or write `default`"))),
             }
         }
     }))
@@ -154,7 +175,8 @@ fn parse_change(args: Arguments) -> Result<Option<Change>, Failure> {
 
 /// Runs a subcommand of `limit`; without one, it lists the limits.
 pub(super) async fn run(args: Option<Arguments>, session: &Session) -> Result<(), Failure> {
-    let request = LimitsRequest { change: parse_change(args.unwrap_or(Arguments::List))? };
+    let force = matches!(args, Some(Arguments::Quota { force: true, .. }));
+    let request = LimitsRequest { change: parse_change(args.unwrap_or(Arguments::List))?, force };
     let is_json = is_json(&session.globals.write_out)?;
     let client = session.client().await?;
     let mut answer = client.send(session.within(), &request).await.map_err(explain)?;
@@ -238,6 +260,24 @@ mod tests {
         assert_eq!(sizes, [7, 7, 4_100_000, 2_000_000_000, 8 << 30]);
         for word in ["", "MB", "-1", "1e3", "1.2.3", "1iB", "99999999TB"] {
             assert!(parse_size(word).is_err(), "{word}");
+        }
+    }
+
+    #[test]
+    fn sizes_are_read_as_people_mean_them_or_refused() {
+        let sizes = ["050", "10m", "10Mb", "0.125kB", "1.1KiB", "0"];
+        let sizes = sizes.map(|it| parse_size(it).unwrap().0);
+        assert_eq!(sizes, [50, 10_000_000, 10_000_000, 125, 1_126, 0]);
+        for (words, advice) in [
+            (&["1.000", "1.500MB"][..], "thousands"),
+            (&["1.5", "1.5B", "0.500", "1."], "needs a unit"),
+            (&["0.0001kB"], "less than a byte"),
+            (&["1,000", "1,5MB", "1_000", "1 000", "0x10"], "such as 500kB"),
+            (&["9223372036854775808"], "too large"),
+        ] {
+            for word in words {
+                assert!(parse_size(word).unwrap_err().contains(advice), "{word}");
+            }
         }
     }
 }

@@ -26,7 +26,7 @@ fn put_as(server: SocketAddr, agent: &str, key: &str, kilobytes: usize) -> u16 {
 }
 
 fn change_limits(api: &Api, change: Change) {
-    let request = LimitsRequest { change: Some(change) };
+    let request = LimitsRequest { change: Some(change), force: true };
     api.answer(QuorateUsageClient::new(api.channel()).limits(request)).unwrap();
 }
 
