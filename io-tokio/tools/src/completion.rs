@@ -61,9 +61,11 @@ fn write_pages(root: &Command, folder: &Path) -> Result<(), Failure> {
 
 /// The program to complete: one of etcd's tools, or `quorate` with all of its tools.
 fn program(root: &Command) -> Command {
-    if !root.get_name().starts_with("quorate") {
-        return root.clone();
-    }
+    if root.get_name().starts_with("quorate") { all_tools() } else { root.clone() }
+}
+
+/// The declarations of `quorate` and its tools, except for the gateways.
+pub(crate) fn all_tools() -> Command {
     let tool = |command: Command, name, about: &'static str| command.name(name).about(about);
     Command::new("quorate")
         .about("A drop-in replacement for etcd, with its tools")

@@ -55,8 +55,12 @@ pub mod utl;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use quorate_io_tokio::cli::Called;
 use quorate_io_tokio::client::internal::set_user_agent;
 use quorate_tools_base::{client, command_line};
+
+use command_line::Failure;
+use command_line::mistakes::{describe_unknown, nearest};
 
 /// Runs the tool that the name of this program or its first argument calls. Returns `None` if that
 /// is none of them, but the server.
@@ -93,5 +97,29 @@ pub fn main() -> Option<ExitCode> {
     if tcp_gateway::is_called(&text) {
         return Some(tcp_gateway::main(&text));
     }
-    proxy::is_called(&text).then(|| proxy::main(&text))
+    if proxy::is_called(&text) {
+        return Some(proxy::main(&text));
+    }
+    let word = text.first().filter(|_| Called::by(&program) == Called::Quorate)?;
+    suggest_tool(word).map(|text| Failure::new(text.trim_end()).end())
 }
+
+/// The error for a mistyped tool, or for a command without its tool. The server answers all else.
+fn suggest_tool(word: &str) -> Option<String> {
+    if word.starts_with('-') || ["", "help", "version"].contains(&word) {
+        return None;
+    }
+    let program = completion::all_tools();
+    let having = program.get_subcommands().filter(|tool| tool.find_subcommand(word).is_some());
+    let commands: Vec<_> = having.map(|tool| format!("{} {word}", tool.get_name())).collect();
+    let tools = program.get_subcommands().map(clap::Command::get_name);
+    let tools: Vec<&str> = tools.chain(["gateway", "grpc-proxy"]).collect();
+    let meant = match commands.is_empty() {
+        true => nearest(&tools, word.trim_start_matches("etcd")),
+        false => commands.iter().map(String::as_str).collect(),
+    };
+    (!meant.is_empty()).then(|| describe_unknown("quorate", word, &meant))
+}
+
+#[cfg(test)]
+mod tests;

@@ -7,10 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use quorate_io_tokio::cli::Called;
 use quorate_io_tokio::tls::SecretFile;
 
 use crate::command_line::file_set::{EXISTS, FileSet};
+use crate::command_line::mistakes::match_words;
 use crate::command_line::{Failure, flags, print};
 
 /// Most bytes that are read of a secret file.
@@ -73,7 +75,8 @@ pub(crate) fn declared() -> clap::Command {
 
 /// Runs the tool. The first word is its name.
 pub(crate) fn main(words: &[OsString]) -> ExitCode {
-    let command = match Arguments::try_parse_from(words) {
+    let matches = match_words(&declared(), words, Called::Quorate);
+    let command = match matches.and_then(|it| Arguments::from_arg_matches(&it)) {
         Ok(arguments) => arguments.command,
         Err(error) => return flags::print_usage(&error),
     };

@@ -59,6 +59,7 @@ mod members;
 mod metrics;
 mod migration;
 mod mistaken_starts;
+mod mistyped_commands;
 mod mixed;
 mod network;
 mod node_client;

@@ -28,8 +28,10 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use quorate_core::backup::{Bodies, Wanted};
 use quorate_io_tokio::backup::Location;
 use quorate_io_tokio::backup::restore::{Archive, Caller, time};
+use quorate_io_tokio::cli::Called;
 
 use self::cluster::Cluster;
+use crate::command_line::mistakes::match_words;
 use crate::command_line::progress::Progress;
 use crate::command_line::{Failure, flags};
 
@@ -119,7 +121,7 @@ pub(crate) fn declared() -> clap::Command {
 pub(crate) fn main(words: &[OsString]) -> ExitCode {
     quorate_io_tokio::logging::capture_store_errors();
     let words = [&["quorate backup".into()], &words[1..]].concat();
-    let parsed = declared().try_get_matches_from(&words);
+    let parsed = match_words(&declared(), &words, Called::Quorate);
     let parsed = parsed.and_then(|it| Ok((Arguments::from_arg_matches(&it)?.command, it)));
     let (command, matches) = match parsed {
         Ok(parsed) => parsed,

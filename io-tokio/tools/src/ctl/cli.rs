@@ -1,7 +1,8 @@
 //! Declares commands and flags once; parsing, help, completions and manual pages use them.
 //!
 //! Every command accepts any number of operands and checks the count itself, because etcdctl has
-//! a separate error text for each command.
+//! a separate error text for each command. Under our own name, `command_line::mistakes` first
+//! refuses more operands than the usage shows.
 
 use clap::{Parser, Subcommand};
 

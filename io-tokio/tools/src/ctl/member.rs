@@ -15,6 +15,7 @@ use super::print::{Members, Printing as _, Summarized};
 use crate::client::{Calls as _, Session};
 use crate::command_line::Failure;
 use crate::command_line::flags::{Operands, Usage as _};
+use crate::command_line::mistakes::COUNTED_BY_COMMAND;
 use crate::command_line::quote::quote;
 
 /// The subcommands of `member`.
@@ -28,7 +29,7 @@ pub(super) enum Arguments {
         /// add it as a learner, which does not vote
         #[arg(long)]
         learner: bool,
-        #[arg(value_name = "<memberName> [options]")]
+        #[arg(id = COUNTED_BY_COMMAND, value_name = "<memberName> [options]")]
         operands: Vec<OsString>,
     },
     /// Removes a member from the cluster

@@ -66,6 +66,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
+use quorate_io_tokio::cli::Called;
 use quorate_io_tokio::version;
 use quorate_tools_base::check;
 
@@ -73,6 +74,7 @@ use cli::{Arguments, Command};
 
 use crate::client::Session;
 use crate::command_line::help::Reply;
+use crate::command_line::mistakes::match_words;
 use crate::command_line::{self, Failure, signals};
 use crate::registry::{maintenance, services};
 
@@ -117,9 +119,10 @@ pub(crate) fn declared(name: &'static str) -> clap::Command {
 pub fn main(words: &[OsString]) -> ExitCode {
     let is_etcds = words.first().is_some_and(|word| word == ETCDCTL);
     let root = declared(if is_etcds { ETCDCTL } else { QUORATE_CTL });
+    let called = if is_etcds { Called::Etcd } else { Called::Quorate };
     let words = command_line::flags::behind_commands(&root, words);
-    let reply = match root.clone().try_get_matches_from(&words) {
-        Ok(matches) => match run(&root, &matches, &words) {
+    let reply = match match_words(&root, &words, called) {
+        Ok(matches) => match run(&root, &matches, &words, called) {
             Ok(reply) => reply,
             Err(failure) => return failure.end(),
         },
@@ -129,7 +132,12 @@ pub fn main(words: &[OsString]) -> ExitCode {
 }
 
 /// Runs a command. Returns the text of commands that only print help or versions.
-fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result<Reply, Failure> {
+fn run(
+    root: &clap::Command,
+    matches: &ArgMatches,
+    words: &[OsString],
+    called: Called,
+) -> Result<Reply, Failure> {
     let manual = manual::of(root);
     let reply = |out| Ok(Reply { out, ..Reply::default() });
     let here = || reply(manual.help(&manual.locate(&words[1..])));
@@ -159,7 +167,7 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
         return here();
     }
     let runtime = command_line::runtime()?;
-    let session = Session::new(matches)?;
+    let session = Session::called_as(called, matches)?;
     let ends_in_separator = words.last().is_some_and(|last| last == "--");
     runtime.block_on(work(command, &session, ends_in_separator)).map(|()| Reply::default())
 }

@@ -14,7 +14,7 @@ fn os(words: &[&str]) -> Vec<OsString> {
 fn usage_error(words: &[&str]) -> Reply {
     let root = root();
     let all = [&["ctl"], words].concat();
-    let error = root.clone().try_get_matches_from(&all).unwrap_err();
+    let error = match_words(&root, &os(&all), Called::Quorate).unwrap_err();
     manual::of(&root).complain(&os(words), &error)
 }
 
@@ -33,7 +33,7 @@ fn every_command_shows_its_help_without_operands() {
         for flag in ["--help", "-h"] {
             let words = os(&[&path[..], &[flag]].concat());
             let reply = match root.clone().try_get_matches_from(&words) {
-                Ok(matches) => run(&root, &matches, &words).unwrap(),
+                Ok(matches) => run(&root, &matches, &words, Called::Quorate).unwrap(),
                 Err(error) => manual::of(&root).complain(&words[1..], &error),
             };
             assert!(reply.code == 0 && reply.out.contains("Usage:"), "{words:?}: {reply:?}");
@@ -60,13 +60,10 @@ fn flags_stand_anywhere_and_the_last_one_counts() {
         let failure = get.request().unwrap_err();
         assert!(failure.text.starts_with("too many arguments"), "{}", failure.text);
     }
-    let args = command_line::flags::parse::<Arguments>(&[
-        "ctl",
-        "--endpoints=a,b",
-        "--endpoints",
-        "c",
-        "-h",
-    ]);
+    let args = command_line::flags::parse::<Arguments>(
+        &["ctl", "--endpoints=a,b", "--endpoints", "c", "-h"],
+        Called::Quorate,
+    );
     let args = args.unwrap();
     assert_eq!(args.globals.reach.endpoints, ["a", "b", "c"]);
     assert!(args.help);
@@ -114,8 +111,6 @@ fn usage_errors_have_etcdctls_text() {
         "Error: unknown command \"gett\" for \"quorate ctl\"\n\nDid you mean this?\n\tget\n\n\
          Run 'quorate ctl --help' for usage.\n"
     );
-    let group = usage_error(&["lease", "nope"]);
-    assert!(group.code == 0 && group.out.contains("\n  keep-alive  Keeps a lease alive\n"));
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io::{BufRead, Lines, StdinLock};
 
 use clap::{Args, Parser};
+use quorate_io_tokio::cli::Called;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
@@ -59,9 +60,9 @@ pub(super) async fn txn(args: Arguments, session: &Session) -> Result<(), Failur
     say("compares:")?;
     let compare = read_compares(&mut lines)?;
     say("success requests (get, put, del):")?;
-    let success = read_operations(&mut lines).await?;
+    let success = read_operations(&mut lines, session.called).await?;
     say("failure requests (get, put, del):")?;
-    let failure = read_operations(&mut lines).await?;
+    let failure = read_operations(&mut lines, session.called).await?;
     let answer = session.send(None, &TxnRequest { compare, success, failure }).await?;
     session.printer()?.print(&answer)
 }
@@ -81,22 +82,30 @@ fn read_compares(lines: &mut Lines<StdinLock<'_>>) -> Result<Vec<Compare>, Failu
     Ok(compares)
 }
 
-async fn read_operations(lines: &mut Lines<StdinLock<'_>>) -> Result<Vec<RequestOp>, Failure> {
+async fn read_operations(
+    lines: &mut Lines<StdinLock<'_>>,
+    called: Called,
+) -> Result<Vec<RequestOp>, Failure> {
     let mut operations = Vec::new();
     while let Some(line) = next(lines)? {
-        operations.push(RequestOp { request: Some(parse_operation(&line).await?) });
+        operations.push(RequestOp { request: Some(parse_operation(&line, called).await?) });
     }
     Ok(operations)
 }
 
-async fn parse_operation(text: &str) -> Result<Request, Failure> {
+async fn parse_operation(text: &str, called: Called) -> Result<Request, Failure> {
     let mut words = line::split(text)?;
     if words.len() < 2 {
         return Err(Failure::input(format!("invalid txn compare request: {text}")));
     }
     words.insert(0, "txn".into());
-    let operation = command_line::flags::parse::<Operation>(&words)
-        .map_err(|_| Failure::input(format!("invalid txn request: {text}")))?;
+    let operation = command_line::flags::parse::<Operation>(&words, called).map_err(|error| {
+        let why = match called {
+            Called::Etcd => String::new(),
+            Called::Quorate => format!(": {}", command_line::help::unreadable(&words, &error)),
+        };
+        Failure::input(format!("invalid txn request: {text}{why}"))
+    })?;
     Ok(match operation {
         Operation::Get(args) => Request::RequestRange(args.request()?),
         // Standard input holds the transaction, not values.

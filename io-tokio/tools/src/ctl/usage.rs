@@ -53,15 +53,10 @@ pub(super) struct Clients {
     /// time in which calls are counted, rounded up to minutes; at most 1h
     #[arg(long, default_value = "1h", value_parser = duration)]
     since: Duration,
-    #[arg(value_name = "")]
-    operands: Vec<OsString>,
 }
 
 /// Runs `usage`.
 pub(super) async fn usage(args: Prefixes, session: &Session) -> Result<(), Failure> {
-    if args.operands.len() > 1 {
-        return Err(Failure::usage("name one prefix, or none for the whole store"));
-    }
     let prefix = args.operands.first().map(|it| it.as_bytes()).unwrap_or_default();
     let request = args.rows.request(prefix, check_since(args.since)?)?;
     let is_json = is_json(&session.globals.write_out)?;
@@ -97,9 +92,6 @@ fn next_step(total: &Sizes) -> String {
 
 /// Runs `clients`.
 pub(super) async fn clients(args: Clients, session: &Session) -> Result<(), Failure> {
-    if !args.operands.is_empty() {
-        return Err(Failure::usage("clients command accepts no arguments"));
-    }
     let (rows, is_json) = (check_rows(args.rows)?, is_json(&session.globals.write_out)?);
     // The client with the most of one figure need not be among the rows of the table.
     let rows_max = if is_json { rows } else { ROWS_MAX };

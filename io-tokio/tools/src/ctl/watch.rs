@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use clap::{Args, Parser};
+use quorate_io_tokio::cli::Called;
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use tokio::sync::mpsc;
 
@@ -56,6 +57,7 @@ struct Scope {
 struct Typed {
     #[command(flatten)]
     scope: Scope,
+    #[arg(value_name = "[key or prefix] [range_end]")]
     operands: Vec<OsString>,
     #[arg(last = true)]
     command: Vec<OsString>,
@@ -69,6 +71,9 @@ pub(super) async fn watch(
 ) -> Result<(), Failure> {
     let Arguments { interactive, scope, operands, command } = args;
     if interactive {
+        if session.called == Called::Quorate && !operands.is_empty() {
+            return Err(Failure::usage("--interactive reads the keys from standard input"));
+        }
         return read(session).await;
     }
     let wanted = Wanted::new(&operands, command, &scope)?;
@@ -215,7 +220,7 @@ async fn read(session: &Session) -> Result<(), Failure> {
         .run_until(async {
             while let Some(line) = lines.recv().await {
                 let line = line.map_err(|error| broken(&error.to_string()))?;
-                take(&line, &watching, &mut running).await?;
+                take(&line, &watching, &mut running, session.called).await?;
             }
             Err(broken("EOF"))
         })
@@ -230,6 +235,7 @@ async fn take(
     text: &str,
     watching: &Rc<Watching>,
     running: &mut Vec<Progress>,
+    called: Called,
 ) -> Result<(), Failure> {
     let words = line::split(text)?;
     match words.first().and_then(|word| word.to_str()) {
@@ -241,7 +247,7 @@ async fn take(
                 eprintln!("Invalid command {text} ({what})");
                 return Ok(());
             }
-            let wanted = parse_typed(&words)?;
+            let wanted = parse_typed(&words, called)?;
             let (watching, progress) = (Rc::clone(watching), Progress::default());
             running.push(progress.clone());
             tokio::task::spawn_local(async move {
@@ -261,11 +267,11 @@ async fn take(
     Ok(())
 }
 
-fn parse_typed(words: &[OsString]) -> Result<Wanted, Failure> {
+fn parse_typed(words: &[OsString], called: Called) -> Result<Wanted, Failure> {
     if words.last().is_some_and(|last| last == OsStr::new("--")) {
         return Err(Failure::usage(NO_COMMAND));
     }
-    let typed = command_line::flags::parse::<Typed>(words)
+    let typed = command_line::flags::parse::<Typed>(words, called)
         .map_err(|error| Failure::usage(command_line::help::unreadable(words, &error)))?;
     Wanted::new(&typed.operands, typed.command, &typed.scope)
 }

@@ -15,6 +15,7 @@ use crate::command_line::flags::duration;
 /// The parsed command line.
 #[derive(Debug, Parser)]
 #[command(
+    name = super::QUORATE_UTL,
     about = "Tool for snapshots and for the data directories of stopped members.",
     infer_subcommands = true,
     subcommand_required = true,

@@ -77,7 +77,7 @@ pub fn main(words: &[String]) -> ExitCode {
         Some(ETCDUTL) => Called::Etcd,
         _ => Called::Quorate,
     };
-    let args = match command_line::flags::parse::<Arguments>(words) {
+    let args = match command_line::flags::parse::<Arguments>(words, called) {
         Ok(args) => args,
         Err(error) => return command_line::flags::print_usage(&error),
     };

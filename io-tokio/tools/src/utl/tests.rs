@@ -6,7 +6,7 @@ use super::*;
 
 fn words(text: &str) -> Result<Arguments, clap::Error> {
     let words: Vec<&str> = ["etcdutl"].into_iter().chain(text.split_whitespace()).collect();
-    command_line::flags::parse(&words)
+    command_line::flags::parse(&words, Called::Etcd)
 }
 
 #[test]

@@ -152,8 +152,6 @@ pub(super) struct Failover {
     /// leaders that are killed, and as many that are frozen
     #[arg(long, default_value_t = 20)]
     pub(super) trials: u64,
-    #[arg(value_name = "")]
-    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `put`.
@@ -163,8 +161,6 @@ pub(super) struct Put {
     pub(super) amount: Amount,
     #[command(flatten)]
     pub(super) pairs: Pairs,
-    #[arg(value_name = "")]
-    pub(super) operands: Vec<OsString>,
 }
 
 /// Operands and flags of `range`.
@@ -195,8 +191,6 @@ pub(super) struct TxnPut {
     /// puts per transaction
     #[arg(long, default_value_t = 1)]
     pub(super) txn_ops: u64,
-    #[arg(value_name = "")]
-    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `mixed`.
@@ -212,8 +206,6 @@ pub(super) struct Mixed {
     /// reads per put
     #[arg(long, default_value = "1", value_parser = ratio)]
     pub(super) rw_ratio: f64,
-    #[arg(value_name = "")]
-    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `txn-mixed`, which reads ranges.
@@ -253,8 +245,6 @@ pub(super) struct Watch {
     /// use the keys in order, not at random
     #[arg(long)]
     pub(super) sequential_keys: bool,
-    #[arg(value_name = "")]
-    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `watch-latency`.
@@ -281,8 +271,6 @@ pub(super) struct WatchLatency {
     /// bytes per value
     #[arg(long, default_value_t = 32)]
     pub(super) val_size: u64,
-    #[arg(value_name = "")]
-    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `watch-get`.
@@ -297,8 +285,6 @@ pub(super) struct WatchGet {
     /// old events that each watch replays
     #[arg(long, default_value_t = 8)]
     pub(super) events: u64,
-    #[arg(value_name = "")]
-    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `lease-keepalive`; each client has one lease.
@@ -306,8 +292,6 @@ pub(super) struct WatchGet {
 pub(super) struct LeaseKeepalive {
     #[command(flatten)]
     pub(super) amount: Amount,
-    #[arg(value_name = "")]
-    pub(super) operands: Vec<OsString>,
 }
 
 /// Flags of `kubernetes`.
@@ -328,8 +312,6 @@ pub(super) struct Kubernetes {
     /// growth of the nodes between the runs of --search, in percent
     #[arg(long, default_value_t = 25)]
     pub(super) step: u64,
-    #[arg(value_name = "")]
-    pub(super) operands: Vec<OsString>,
 }
 
 /// Parses a ratio.

@@ -63,16 +63,12 @@ impl Plan {
             Command::TxnPut(args) => (txn_put(args)?, &["txn-put"], args.amount.of()),
             Command::TxnMixed(args) => (txn_mixed(args)?, &MIXED, args.mixed.amount.of()),
             Command::Mixed(args) => (mixed(args)?, &MIXED, args.amount.of()),
-            Command::LeaseKeepalive(args) => {
-                check_none(&args.operands)?;
-                (Job::KeepAlive, &["keep-alive"], args.amount.of())
-            }
+            Command::LeaseKeepalive(args) => (Job::KeepAlive, &["keep-alive"], args.amount.of()),
             Command::Watch(args) => (watch(args)?, &FAN, (args.put_total, args.put_rate)),
             Command::WatchLatency(args) => {
                 (watch_latency(args)?, &FAN, (args.put_total, args.put_rate))
             }
             Command::WatchGet(args) => {
-                check_none(&args.operands)?;
                 check_some("watchers", args.watchers)?;
                 check_some("streams", args.streams)?;
                 let (watches, streams) = (args.watchers as usize, args.streams as usize);
@@ -181,7 +177,6 @@ fn keys(key_size: u64, count: u64, is_sequential: bool) -> Result<Keys, Failure>
 }
 
 fn put(args: &Put) -> Result<Job, Failure> {
-    check_none(&args.operands)?;
     let (keys, put_of) = (args.pairs.keys()?, args.pairs.puts());
     Ok(Job::Ask(Arc::new(move |turn| (0, Op::Put(put_of(keys.at(turn), turn))))))
 }
@@ -213,7 +208,6 @@ fn is_serializable(consistency: &str) -> Result<bool, Failure> {
 }
 
 fn txn_put(args: &TxnPut) -> Result<Job, Failure> {
-    check_none(&args.operands)?;
     check_some("txn-ops", args.txn_ops)?;
     if args.txn_ops > args.pairs.key_space_size {
         return Err(Failure::usage(
@@ -265,7 +259,6 @@ fn mix(
     read: impl Fn(u64) -> Op + Send + Sync + 'static,
     write: impl Fn(PutRequest) -> Op + Send + Sync + 'static,
 ) -> Result<Job, Failure> {
-    check_none(&args.operands)?;
     let (keys, put_of, ratio) = (args.pairs.keys()?, args.pairs.puts(), args.rw_ratio);
     Ok(Job::Ask(Arc::new(move |turn| match is_read(turn, ratio) {
         true => (0, read(turn)),
@@ -274,7 +267,6 @@ fn mix(
 }
 
 fn watch(args: &Watch) -> Result<Job, Failure> {
-    check_none(&args.operands)?;
     check_some("watch-per-stream", args.watch_per_stream)?;
     check_some("watched-key-total", args.watched_key_total)?;
     fan(Fan {
@@ -289,7 +281,6 @@ fn watch(args: &Watch) -> Result<Job, Failure> {
 }
 
 fn watch_latency(args: &WatchLatency) -> Result<Job, Failure> {
-    check_none(&args.operands)?;
     check_some("watchers-per-stream", args.watchers_per_stream)?;
     fan(Fan {
         streams: args.streams as usize,
@@ -310,13 +301,4 @@ fn fan(fan: Fan) -> Result<Job, Failure> {
 
 fn check_some(flag: &str, number: u64) -> Result<(), Failure> {
     if number > 0 { Ok(()) } else { Err(Failure::usage(format!("--{flag} is 0; set 1 or more"))) }
-}
-
-pub(super) fn check_none(operands: &[OsString]) -> Result<(), Failure> {
-    match operands.first() {
-        None => Ok(()),
-        Some(word) => {
-            Err(Failure::usage(format!("unexpected argument {:?}", word.to_string_lossy())))
-        }
-    }
 }

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
+use quorate_io_tokio::cli::Called;
 
 use super::bench_run::BenchRun;
 use super::cli::{Arguments, Command, GROUPS};
@@ -17,6 +18,7 @@ use super::stats::Stats;
 use super::target::Target;
 use super::{Load, failover, named_cluster, progress};
 use crate::command_line::help::{Manual, Reply};
+use crate::command_line::mistakes::match_words;
 use crate::command_line::{self, Failure, signals};
 
 /// The tool's name.
@@ -36,18 +38,14 @@ pub(crate) fn declared(name: &'static str) -> clap::Command {
 /// Runs the tool; the first word is its name.
 pub fn main(words: &[OsString]) -> ExitCode {
     let root = declared(QUORATE_BENCH);
-    let parse = |words: &[OsString]| root.clone().try_get_matches_from(words);
-    let found = parse(words).map(|matches| {
+    let parse = |words: &[OsString]| match_words(&root, words, Called::Quorate);
+    let complain = |error| Ok(manual(&root).complain(&words[1..], &error));
+    let replied = parse(words).map_or_else(complain, |matches| {
         let variables = std::env::vars_os();
         let all = named_cluster::with_environment(&root, &matches, words, variables)?;
-        // Cannot fail: each flag from the environment was tried by itself.
-        run(&root, &parse(&all).unwrap_or(matches), words)
+        parse(&all).map_or_else(complain, |matches| run(&root, &matches, words))
     });
-    match found {
-        Ok(Ok(reply)) => reply.print(),
-        Ok(Err(failure)) => failure.end(),
-        Err(error) => manual(&root).complain(&words[1..], &error).print(),
-    }
+    replied.map_or_else(|failure| failure.end(), |reply| reply.print())
 }
 
 /// Asks a question on the terminal.

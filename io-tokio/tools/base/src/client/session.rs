@@ -7,12 +7,15 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, FromArgMatches as _};
 use futures_util::FutureExt as _;
+use quorate_io_tokio::cli::Called;
 use quorate_io_tokio::client::{Client, ClientIdentity, OpenError};
 
 use super::{Calls as _, Rpc, monitored};
 use crate::command_line::connection_args::ConnectionArgs;
 use crate::command_line::flags::{as_go, duration};
 use crate::command_line::format::Format;
+use crate::command_line::help::unreadable;
+use crate::command_line::mistakes::match_words;
 use crate::command_line::{Failure, environment};
 
 /// Global flags; each can also be set in the environment.
@@ -48,6 +51,8 @@ pub struct Session {
     pub globals: Globals,
     /// Whether `--command-timeout` was set explicitly.
     pub is_timeout_given: bool,
+    /// Under the name of etcd's tool, the mistakes that it lets pass are no errors.
+    pub called: Called,
     /// A flag for a file that was given an empty value.
     nameless: Option<&'static str>,
     /// The credentials, once they were read.
@@ -57,10 +62,15 @@ pub struct Session {
 impl Session {
     /// Merges the flags with the environment, and prints warnings about it to standard error.
     pub fn new(matches: &ArgMatches) -> Result<Self, Failure> {
+        Self::called_as(Called::Quorate, matches)
+    }
+
+    /// Like [`new`](Self::new), for a tool that may run under the name of etcd's.
+    pub fn called_as(called: Called, matches: &ArgMatches) -> Result<Self, Failure> {
         let root = &declared();
         let given = environment::read(root, matches, std::env::vars_os())?;
         given.print_remarks();
-        Self::merge(root, matches, given.words)
+        Self::merge(root, matches, given.words, called)
     }
 
     /// Takes all settings from these variables. One that cannot be used is an error.
@@ -75,7 +85,7 @@ impl Session {
                 let name = variable.split('=').next().unwrap_or_default();
                 Err(Failure::new(format!("{what} {name}")))
             }
-            None => Self::merge(root, &none, given.words),
+            None => Self::merge(root, &none, given.words, Called::Quorate),
         }
     }
 
@@ -83,9 +93,10 @@ impl Session {
         root: &clap::Command,
         matches: &ArgMatches,
         given: Vec<OsString>,
+        called: Called,
     ) -> Result<Self, Failure> {
-        let wrong = |error: clap::Error| Failure::new(error.to_string());
-        let all = merged(root, matches, given).map_err(wrong)?;
+        let wrong = |error: clap::Error| Failure::new(unreadable(&[], &error));
+        let all = merged(root, matches, given, called).map_err(wrong)?;
         let globals = Globals::from_arg_matches(&all).map_err(wrong)?;
         if globals.debug {
             shown(root, &all).iter().for_each(|setting| eprintln!("{setting}"));
@@ -100,6 +111,7 @@ impl Session {
                 != Some(ValueSource::DefaultValue),
             identity: OnceCell::new(),
             globals,
+            called,
         })
     }
 
@@ -180,6 +192,7 @@ fn merged(
     root: &clap::Command,
     matches: &ArgMatches,
     given: Vec<OsString>,
+    called: Called,
 ) -> Result<ArgMatches, clap::Error> {
     let mut words = vec![OsString::from("ctl")];
     for arg in root.get_arguments() {
@@ -194,7 +207,7 @@ fn merged(
         }
     }
     words.extend(given);
-    root.clone().try_get_matches_from(words)
+    match_words(root, &words, called)
 }
 
 /// All settings except for secrets.

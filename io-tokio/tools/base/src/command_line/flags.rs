@@ -11,8 +11,10 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Args, Command, Parser};
+use quorate_io_tokio::cli::Called;
 use quorate_io_tokio::units::parse_duration_with_days;
 
+use super::mistakes::match_words;
 use super::quote::quote;
 
 /// The operands of a command without flags. Its usage shows none unless it has [`Usage::operands`].
@@ -43,11 +45,19 @@ impl Usage for Command {
 }
 
 /// Parses words by Go's rules; the first word is the tool's name.
-pub fn parse<T: Parser>(words: &[impl AsRef<std::ffi::OsStr>]) -> Result<T, clap::Error> {
+pub fn parse<T: Parser>(
+    words: &[impl AsRef<std::ffi::OsStr>],
+    called: Called,
+) -> Result<T, clap::Error> {
     let words: Vec<OsString> = words.iter().map(|word| word.as_ref().into()).collect();
     let command = as_go(T::command());
     let words = behind_commands(&command, &words);
-    T::from_arg_matches(&command.try_get_matches_from(words)?)
+    T::from_arg_matches(&match_words(&command, &words, called)?)
+}
+
+/// The name of this program, for the tools that etcd has as commands of its server.
+pub(crate) fn called() -> Called {
+    Called::by(&std::env::args_os().next().unwrap_or_default().to_string_lossy())
 }
 
 /// Moves flags that a command does not know behind its subcommand: `gateway --endpoints=a start`

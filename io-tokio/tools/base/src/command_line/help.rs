@@ -20,12 +20,11 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 
 use super::flags::{is_boolean, kind};
+use super::mistakes::{TYPOS_MAX, describe_stray, describe_unknown, typos};
 use super::quote::quote;
 
 /// Least width of the column of command names.
 const NAME_WIDTH_MIN: usize = 11;
-/// Most letters that may differ between a mistyped command and a suggestion.
-const TYPOS_MAX: usize = 2;
 
 /// A title, and the commands listed under it.
 pub type Group = (&'static str, &'static [&'static str]);
@@ -65,24 +64,7 @@ impl Reply {
 impl Manual<'_> {
     /// Follows words through the subcommands; the path begins with the tool itself.
     pub fn locate(&self, words: &[OsString]) -> Vec<&Command> {
-        let mut path = vec![self.root];
-        let mut words = words.iter().map(|word| word.to_string_lossy());
-        while let Some(word) = words.next() {
-            if word == "--" {
-                break;
-            }
-            if word.len() > 1 && word.starts_with('-') {
-                if takes_next(&path, &word) {
-                    words.next();
-                }
-                continue;
-            }
-            match path.last().and_then(|command| meant(command, &word)) {
-                Some(command) => path.push(command),
-                None => break,
-            }
-        }
-        path
+        locate(self.root, words)
     }
 
     /// The help text of a command.
@@ -161,36 +143,31 @@ impl Manual<'_> {
     /// The reply to words that cannot be parsed.
     pub fn complain(&self, words: &[OsString], error: &clap::Error) -> Reply {
         let path = self.locate(words);
-        let is_unknown_command = error.kind() == ErrorKind::InvalidSubcommand;
-        if is_unknown_command && path.len() > 1 {
-            return Reply { out: self.help(&path), ..Reply::default() };
-        }
+        let unknown = invalid_subcommand(error);
         // `--help` is an ordinary flag here, so clap demands the operands beside it.
-        if error.kind() == ErrorKind::MissingRequiredArgument && asks_for_help(words) {
+        let is_help = error.kind() == ErrorKind::MissingRequiredArgument && asks_for_help(words);
+        if is_help || unknown.is_some() && path.len() > 1 {
             return Reply { out: self.help(&path), ..Reply::default() };
         }
-        let name = shown(&path);
-        let err = if is_unknown_command {
-            let word = context(error, ContextKind::InvalidSubcommand);
-            format!(
-                "Error: unknown command {} for {}{}\nRun '{name} --help' for usage.\n",
-                quote(word.as_bytes()),
-                quote(name.as_bytes()),
-                self.suggest(&word)
-            )
-        } else {
-            format!("Error: {}\n{}\n", self.wrong(&path, words, error), self.usage(&path))
+        let text = match unknown {
+            Some(word) => describe_unknown(&shown(&path), &word, &self.suggest(&word)),
+            // `mistakes` has written the whole text.
+            None if error.kind() == ErrorKind::InvalidSubcommand => {
+                error.to_string().replacen("error: ", "", 1)
+            }
+            None => format!("{}\n{}\n", self.wrong(&path, words, error), self.usage(&path)),
         };
-        Reply { out: String::new(), err, code: 1 }
+        // Commands that count their operands themselves have that exit code, too.
+        let is_stray = error.kind() == ErrorKind::TooManyValues || stray_operand(error).is_some();
+        let code = if is_stray { 128 } else { 1 };
+        Reply { out: String::new(), err: format!("Error: {text}"), code }
     }
 
-    /// Suggests commands with similar names.
-    fn suggest(&self, word: &str) -> String {
+    /// Suggests commands with similar names, as etcdctl does.
+    fn suggest(&self, word: &str) -> Vec<&str> {
         let word = word.to_lowercase();
         let is_meant = |name: &&str| name.starts_with(&word) || typos(name, &word) <= TYPOS_MAX;
-        let names = self.root.get_subcommands().map(Command::get_name).filter(is_meant);
-        let lines: String = names.map(|name| format!("\t{name}\n")).collect();
-        if lines.is_empty() { lines } else { format!("\n\nDid you mean this?\n{lines}") }
+        self.root.get_subcommands().map(Command::get_name).filter(is_meant).collect()
     }
 
     fn wrong(&self, path: &[&Command], words: &[OsString], error: &clap::Error) -> String {
@@ -224,12 +201,48 @@ impl Manual<'_> {
     }
 }
 
+pub(super) fn locate<'a>(root: &'a Command, words: &[OsString]) -> Vec<&'a Command> {
+    let mut path = vec![root];
+    let mut words = words.iter().map(|word| word.to_string_lossy());
+    while let Some(word) = words.next() {
+        if word == "--" {
+            break;
+        }
+        if word.len() > 1 && word.starts_with('-') {
+            if takes_next(&path, &word) {
+                words.next();
+            }
+            continue;
+        }
+        match path.last().and_then(|command| meant(command, &word)) {
+            Some(command) => path.push(command),
+            None => break,
+        }
+    }
+    path
+}
+
+/// The word that clap has not found among the subcommands.
+pub(super) fn invalid_subcommand(error: &clap::Error) -> Option<String> {
+    let word = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string);
+    word.filter(|_| error.kind() == ErrorKind::InvalidSubcommand)
+}
+
+/// The operand for which a command has declared no place.
+fn stray_operand(error: &clap::Error) -> Option<String> {
+    let word = context(error, ContextKind::InvalidArg);
+    (error.kind() == ErrorKind::UnknownArgument && !word.starts_with('-')).then_some(word)
+}
+
 fn asks_for_help(words: &[OsString]) -> bool {
     words.iter().take_while(|word| *word != "--").any(|word| word == "--help" || word == "-h")
 }
 
 /// Says why words cannot be parsed, except for errors in a flag's value.
 pub fn unreadable(words: &[OsString], error: &clap::Error) -> String {
+    if let Some(word) = stray_operand(error) {
+        return describe_stray(&word);
+    }
     match error.kind() {
         ErrorKind::UnknownArgument => unknown_flag(words, &context(error, ContextKind::InvalidArg)),
         _ => error.to_string().lines().next().unwrap_or_default().replace("error: ", ""),
@@ -256,7 +269,7 @@ fn context(error: &clap::Error, kind: ContextKind) -> String {
     }
 }
 
-fn shown(path: &[&Command]) -> String {
+pub(super) fn shown(path: &[&Command]) -> String {
     path.iter().map(|command| command.get_name()).collect::<Vec<_>>().join(" ")
 }
 
@@ -329,18 +342,4 @@ fn line(arg: &Arg) -> (String, String, String) {
         _ => about += &format!(" (default {default})"),
     }
     (long.to_owned(), flag, about)
-}
-
-/// The edit distance between two words.
-fn typos(one: &str, other: &str) -> usize {
-    let mut row: Vec<usize> = (0..=other.chars().count()).collect();
-    for (number, letter) in one.chars().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], number + 1);
-        for (place, wanted) in other.chars().enumerate() {
-            let changed = diagonal + usize::from(letter != wanted);
-            diagonal = row[place + 1];
-            row[place + 1] = changed.min(row[place] + 1).min(diagonal + 1);
-        }
-    }
-    row[other.chars().count()]
 }

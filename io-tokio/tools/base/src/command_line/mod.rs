@@ -20,6 +20,7 @@ pub mod file_set;
 pub mod flags;
 pub mod format;
 pub mod help;
+pub mod mistakes;
 pub(crate) mod page;
 pub mod part_file;
 pub mod processes;

@@ -24,10 +24,12 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches};
+use quorate_io_tokio::cli::Called;
 use quorate_io_tokio::client::internal::set_user_agent;
 use quorate_io_tokio::logging::LogLevel;
 
 use crate::client::Session;
+use crate::command_line::mistakes::match_words;
 use crate::command_line::{self, Failure, flags};
 
 pub use dns::fixed_server;
@@ -45,7 +47,8 @@ pub fn main(words: &[OsString]) -> Option<ExitCode> {
         return register::supervisor::main(words);
     }
     let command = declared().into_iter().find(|command| command.get_name() == name)?;
-    let matches = match command.bin_name(format!("quorate {name}")).try_get_matches_from(words) {
+    let command = command.bin_name(format!("quorate {name}"));
+    let matches = match match_words(&command, words, Called::Quorate) {
         Ok(matches) => matches,
         Err(error) => return Some(flags::print_usage(&error)),
     };

@@ -163,7 +163,7 @@ pub fn is_called(words: &[String]) -> bool {
 
 /// Runs the gateway until a signal ends the process.
 pub fn main(words: &[String]) -> ExitCode {
-    let Command::Start(start) = match flags::parse::<Arguments>(words) {
+    let Command::Start(start) = match flags::parse::<Arguments>(words, flags::called()) {
         Ok(args) => args.command,
         Err(error) => return flags::print_usage(&error),
     };

@@ -11,7 +11,6 @@ mod hashes;
 mod step;
 mod survey;
 
-use std::ffi::OsString;
 use std::num::NonZeroUsize;
 
 use clap::{Args, ValueEnum};
@@ -80,15 +79,10 @@ pub(super) struct Arguments {
     /// name or ID of the member to remove or replace next (default: a follower)
     #[arg(long)]
     member: Option<String>,
-    #[arg(value_name = "")]
-    operands: Vec<OsString>,
 }
 
 /// Runs `migrate`.
 pub(super) async fn migrate(args: Arguments, session: &Session) -> Result<(), Failure> {
-    if !args.operands.is_empty() {
-        return Err(Failure::usage("migrate command accepts no arguments"));
-    }
     let survey = Survey::take(session).await?;
     command_line::print(survey.to_string().as_bytes())?;
     check_no_spare(&survey, session).await?;

@@ -24,7 +24,6 @@ mod sample;
 mod screen;
 mod table;
 
-use std::ffi::OsString;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
@@ -49,15 +48,10 @@ pub(super) struct Arguments {
     /// measure for one interval, print the result as text, and exit
     #[arg(long)]
     once: bool,
-    #[arg(value_name = "")]
-    operands: Vec<OsString>,
 }
 
 /// Runs `top` until the user quits.
 pub(super) async fn top(args: Arguments, session: &Session) -> Result<(), Failure> {
-    if !args.operands.is_empty() {
-        return Err(Failure::usage("top command accepts no arguments"));
-    }
     let source = Source::new(session).await?;
     let first = source.poll().await?;
     if args.once {

@@ -16,7 +16,6 @@ use serde::Serialize;
 use self::cluster::Cluster;
 use super::Outcome;
 use super::cli::Failover;
-use super::job::check_none;
 use crate::command_line::progress::{self, Progress};
 use crate::command_line::{Failure, signals};
 
@@ -42,7 +41,6 @@ pub(super) fn check(
     root: &clap::Command,
     words: &[OsString],
 ) -> Result<(), Failure> {
-    check_none(&flags.operands)?;
     if !(1..=TRIALS_MAX).contains(&flags.trials) {
         return Err(Failure::usage(format!("--trials is {}; set 1 to {TRIALS_MAX}", flags.trials)));
     }

@@ -8,7 +8,7 @@ use tokio::runtime::Runtime;
 use super::verdict::Verdict;
 use super::{ControlPlane, FOUNDERS, Shape, TRACKS};
 use crate::bench::cli::{Kubernetes, Size};
-use crate::bench::job::{Job, Plan, check_none};
+use crate::bench::job::{Job, Plan};
 use crate::bench::report::Report;
 use crate::bench::{Load, RunLimits, Target};
 use crate::command_line::Failure;
@@ -34,7 +34,6 @@ pub(in crate::bench) type Conclusion<'a> = (Report<'a>, Verdict);
 
 impl Trials {
     pub(in crate::bench) fn of(args: &Kubernetes, size: &Size) -> Result<Self, Failure> {
-        check_none(&args.operands)?;
         let Kubernetes { nodes, pods_per_node, compact_interval, step, .. } = *args;
         let limits =
             [("nodes", nodes, NODES_MAX), ("pods-per-node", pods_per_node, PODS_PER_NODE_MAX)];
