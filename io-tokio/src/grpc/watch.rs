@@ -148,6 +148,7 @@ impl Stream for Frames {
                     let Self { watches, followed, context, .. } = &mut *self;
                     followed.handle_frame(&context.core, &frame);
                     watches.handle_response(context.core.accounts(), &mut frame);
+                    context.metrics.work.sent_events.add(frame.events.len() as u64);
                     self.method.inspect(|method| self.context.metrics.calls.sent(*method));
                     return Poll::Ready(Some(Ok(frame)));
                 }

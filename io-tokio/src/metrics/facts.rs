@@ -46,7 +46,6 @@ struct CoreCounters {
     deletes: Count,
     ranges: Count,
     txns: Count,
-    events: Count,
     granted: Count,
     ttls: LeaseTtlHistogram,
     renewed: Count,
@@ -147,8 +146,6 @@ impl CoreCounters {
                 .count("etcd_mvcc_delete_total", "Delete requests applied, in transactions too"),
             ranges: on.count("etcd_mvcc_range_total", "Ranges read, in transactions too"),
             txns: on.count("etcd_mvcc_txn_total", "Transactions of more than one operation"),
-            events: on
-                .count("etcd_debugging_mvcc_events_total", "Events that watchers may ask for"),
             granted: on.count("etcd_debugging_lease_granted_total", "Leases granted"),
             ttls: on.put(
                 "etcd_debugging_lease_ttl_total",
@@ -178,7 +175,6 @@ impl CoreCounters {
             (&self.deletes, counters.deletes),
             (&self.ranges, counters.ranges + reads),
             (&self.txns, counters.txns + read_txns),
-            (&self.events, counters.events),
             (&self.granted, counters.leases_granted),
             (&self.renewed, counters.leases_renewed),
             (&self.revoked, counters.leases_revoked),

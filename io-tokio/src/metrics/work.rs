@@ -1,4 +1,4 @@
-//! Durations of applied entries and of ranges.
+//! Durations of applied entries and of ranges, and the events for watchers.
 
 use std::time::Duration;
 
@@ -52,6 +52,8 @@ pub struct Work {
     ranges: Timings,
     /// Turns that applied entries for longer than `--warning-apply-duration`.
     pub slow_applies: Count,
+    /// An event counts once for each watch that gets it.
+    pub(crate) sent_events: Count,
 }
 
 impl Work {
@@ -82,6 +84,7 @@ impl Work {
                 "etcd_server_slow_apply_total",
                 "Batches that took longer to apply than --warning-apply-duration",
             ),
+            sent_events: on.count("etcd_debugging_mvcc_events_total", "Events sent to watchers"),
         }
     }
 

@@ -6,9 +6,10 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::support::api::watch_all;
 use crate::support::ctl::Ctl;
 use crate::support::wire::get;
-use crate::support::{Cluster, program, python, reference_etcd, wait_for};
+use crate::support::{Cluster, assert_eventually, program, python, reference_etcd, wait_for};
 
 /// The metrics of a page: type, and the label sets of all series, by name.
 type Shape = BTreeMap<String, (String, BTreeSet<Vec<String>>)>;
@@ -130,6 +131,31 @@ fn all_metrics_of_etcd_are_exported() {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert!(theirs.len() > 100, "only {} metrics compared", theirs.len());
+}
+
+#[test]
+fn events_count_once_for_each_watch_that_gets_them() {
+    for server in [reference_etcd::find(), program()] {
+        let cluster = Cluster::start_program(&server, 1, &[]);
+        let api = cluster.members[0].api();
+        let expect = |events: f64| {
+            let count = || cluster.members[0].metric("etcd_debugging_mvcc_events_total");
+            assert_eventually(&(&server, events), || (&server, count()));
+        };
+        let watch = |revision| {
+            let mut stream = api.wait(watch_all(api.channel(), revision)).unwrap();
+            assert_eq!(api.wait(stream.next()).unwrap(), [], "the watch is created");
+            stream
+        };
+        let past = api.put("a", Vec::new()).unwrap();
+        let present = api.put("b", Vec::new()).unwrap();
+        expect(0.0);
+        let _both = [watch(present + 1), watch(present + 1)];
+        api.put_all(["c", "d", "e"].into_iter().map(|key| (key.to_owned(), Vec::new()))).unwrap();
+        expect(6.0);
+        let _late = watch(past);
+        expect(11.0);
+    }
 }
 
 #[test]
