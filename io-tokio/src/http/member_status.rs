@@ -36,11 +36,25 @@ pub(crate) fn member_status(view: &View, metrics: &Metrics) -> Value {
         "streams": facts.streams,
         "writes": counters.puts + counters.deletes,
         "reads": metrics.ranges.get(),
+        // The consoles of releases up to 0.1.2 need this count of changed keys.
         "events": counters.events,
+        "sentEvents": metrics.work.sent_events.get(),
+        "limitRefusals": metrics.limit_refusals.get(),
+        "limitDelays": metrics.limit_delays.get(),
+        "durations": durations(metrics),
         "syncs": sync.count(),
         "syncSeconds": sync.sum().as_secs_f64(),
         "slowApplies": metrics.work.slow_applies.get(),
         "backup": metrics.backup.json(),
+    })
+}
+
+/// Histograms as pairs of a bound in seconds and a count. The last bound, infinity, becomes `null`.
+fn durations(metrics: &Metrics) -> Value {
+    json!({
+        "writes": metrics.calls.request_buckets(&["Put", "DeleteRange", "Txn"]),
+        "reads": metrics.calls.request_buckets(&["Range"]),
+        "syncs": metrics.disk.wal_fsync.buckets(),
     })
 }
 
@@ -73,6 +87,7 @@ mod tests {
         facts.role = Role { term: Term(2), leader: Some(own), is_leader: true };
         let metrics = Metrics::new(0);
         metrics.ranges.add(3);
+        metrics.limit_delays.add(4);
         let page = member_status(&reads::view_without_keys(facts), &metrics);
         for (name, expected) in [
             ("member", json!("ffffffffffffffff")),
@@ -81,6 +96,7 @@ mod tests {
             ("applied", json!(7)),
             ("committed", json!(9)),
             ("reads", json!(3)),
+            ("limitDelays", json!(4)),
         ] {
             assert_eq!(page[name], expected, "{name}");
         }

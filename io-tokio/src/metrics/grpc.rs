@@ -223,6 +223,11 @@ impl Calls {
         }
     }
 
+    /// The buckets of `etcd_server_request_duration_seconds`, added up over these of its types.
+    pub(crate) fn request_buckets(&self, types: &[&str]) -> Vec<(f64, u64)> {
+        self.0.requests.buckets(types)
+    }
+
     fn encode_each(
         &self,
         encoder: &mut DescriptorEncoder<'_>,

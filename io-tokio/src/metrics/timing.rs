@@ -67,6 +67,12 @@ impl Timing {
     pub fn count(&self) -> u64 {
         self.0.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
     }
+
+    /// Returns the upper bound of each bucket, and the number of durations that are only in it.
+    pub(crate) fn buckets(&self) -> Vec<(f64, u64)> {
+        let counts = self.0.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed));
+        self.0.bounds.iter().copied().chain([f64::INFINITY]).zip(counts).collect()
+    }
 }
 
 impl TypedMetric for Timing {
@@ -75,12 +81,9 @@ impl TypedMetric for Timing {
 
 impl EncodeMetric for Timing {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        let Inner { bounds, buckets, nanos } = &*self.0;
-        let counts = buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed));
-        let all: Vec<(f64, u64)> =
-            bounds.iter().copied().chain([f64::INFINITY]).zip(counts).collect();
+        let all = self.buckets();
         let count = all.iter().map(|(_, count)| count).sum();
-        let sum = nanos.load(Ordering::Relaxed) as f64 / 1e9;
+        let sum = self.0.nanos.load(Ordering::Relaxed) as f64 / 1e9;
         encoder.encode_histogram::<Vec<(&str, &str)>>(sum, count, &all, None)
     }
 
@@ -127,6 +130,18 @@ impl Timings {
         if let Some(pair) = self.each.get(kind) {
             pair[usize::from(is_success)].observe(took);
         }
+    }
+
+    /// Adds up the [buckets](Timing::buckets) of these kinds, failures included.
+    pub(super) fn buckets(&self, kinds: &[&str]) -> Vec<(f64, u64)> {
+        let mut sums = Timing::new(self.heading.scale).buckets();
+        let pairs = self.heading.kinds.iter().zip(self.each.iter());
+        for timing in pairs.filter(|(kind, _)| kinds.contains(kind)).flat_map(|(_, pair)| pair) {
+            for ((_, sum), (_, count)) in sums.iter_mut().zip(timing.buckets()) {
+                *sum += count;
+            }
+        }
+        sums
     }
 }
 
@@ -175,6 +190,23 @@ mod tests {
             "t_bucket{le=\"+Inf\"} 5",
         ];
         assert_eq!(lines, expected);
+    }
+
+    #[test]
+    fn buckets_of_the_named_kinds_are_added_up() {
+        let timings = Timings::new(Descriptor {
+            name: "t",
+            help: "T",
+            constant: None,
+            label: "op",
+            kinds: &["Put", "Range", "Txn"],
+            scale: Scale::Doubling(1.0, 2),
+        });
+        for (kind, is_success, seconds) in [(0, true, 1), (1, true, 2), (2, true, 1), (2, false, 3)]
+        {
+            timings.observe(kind, is_success, Duration::from_secs(seconds));
+        }
+        assert_eq!(timings.buckets(&["Put", "Txn"]), [(1.0, 2), (2.0, 0), (f64::INFINITY, 1)]);
     }
 
     #[test]
