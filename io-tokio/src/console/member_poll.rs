@@ -76,6 +76,10 @@ impl MemberPoll {
         said
     }
 
+    pub(super) fn has_limits(&self) -> bool {
+        self.core.with_facts(|facts| !facts.limits().list().is_empty())
+    }
+
     pub(super) async fn ask_all(&self) -> Value {
         let facts = self.core.newest_facts();
         let members = facts.members.iter().map(|member| self.see(&facts, member));

@@ -1,4 +1,4 @@
-//! The web console: members, keys and their history, space, clients, services, leases, alarms.
+//! The web console: members, keys and their history, space, clients, limits, services, leases.
 //!
 //! ```text
 //! GET  /console/          the page, with its script and style in one file
@@ -17,7 +17,7 @@
 //! - It cannot change anything: it passes on only a fixed list of calls.
 //! - With authentication on, every call but the login needs a token, and has the permissions of the
 //!   token's user. The lists of services, prefixes, clients and limits ignore permissions, so they
-//!   need the role `root`.
+//!   need the role `root`. So do the names of limits in the samples.
 //! - Other sites' pages can neither read it nor send requests through it: a request must name an
 //!   allowed host and come from the console's own page. Only the console's own script runs in that
 //!   page, and it inserts text, never markup.
@@ -29,6 +29,7 @@
 // Deprecated aliases.
 pub use crate::renamed::in_console::*;
 
+mod latency;
 mod member_poll;
 mod page;
 mod samples;
@@ -118,7 +119,7 @@ impl Console {
     /// Samples the figures of the charts until it is dropped, if the member has a console.
     pub(crate) async fn run_sampling(console: Option<Self>) {
         if let Some(Self(inner)) = console {
-            inner.samples.run(&inner.member_poll).await;
+            inner.samples.run(&inner.member_poll, &inner.services).await;
         }
     }
 
@@ -175,7 +176,8 @@ impl Console {
             }
             ConsoleRoute::Samples => {
                 services.check_token(request.headers(), AuthStore::check_somebody).await?;
-                json(samples.json().await)
+                let as_root = services.check_token(request.headers(), AuthStore::check_root).await;
+                json(samples.json(as_root.is_ok()).await)
             }
             ConsoleRoute::ServiceList => json(self.list_services(request.headers()).await?),
             ConsoleRoute::Usage(list) => json(list.answer(services, request).await?),

@@ -24,8 +24,11 @@ const SOURCE: &str = concat!(
     include_str!("script/dom.js"),
     include_str!("script/api.js"),
     include_str!("script/format.js"),
+    include_str!("script/url.js"),
     include_str!("script/overview.js"),
+    include_str!("script/plot.js"),
     include_str!("script/charts.js"),
+    include_str!("script/limits.js"),
     include_str!("script/usage.js"),
     include_str!("script/space.js"),
     include_str!("script/clients.js"),
@@ -107,7 +110,7 @@ mod tests {
     use super::*;
 
     /// Largest size of the page, and of what a browser downloads for it.
-    const BYTES_MAX: usize = 80_000;
+    const BYTES_MAX: usize = 100_000;
     const SENT_BYTES_MAX: usize = 30_000;
 
     #[test]

@@ -5,9 +5,12 @@
 //! ```
 
 mod backup;
+mod charts;
 mod key_tree;
+mod limits;
 mod plan;
 mod services;
+mod urls;
 mod usage;
 
 use std::net::SocketAddr;
@@ -34,8 +37,11 @@ fn start(size: usize) -> (Cluster, Vec<SocketAddr>) {
 
 /// Starts a cluster with these flags, and returns the addresses of its members' metrics.
 fn start_with(size: usize, flags: &[&str]) -> (Cluster, Vec<SocketAddr>) {
-    let mut cluster = Cluster::prepare(size, &Options::steady(flags));
-    let consoles: Vec<_> = (0..size).map(|_| free_addr()).collect();
+    start_prepared(Cluster::prepare(size, &Options::steady(flags)))
+}
+
+fn start_prepared(mut cluster: Cluster) -> (Cluster, Vec<SocketAddr>) {
+    let consoles: Vec<_> = cluster.members.iter().map(|_| free_addr()).collect();
     for (member, address) in cluster.members.iter_mut().zip(&consoles) {
         member.replace_flag("listen-metrics-urls", &format!("http://{address}"));
     }
@@ -145,6 +151,20 @@ fn assert_fits_phone(browser: &mut Browser) {
     browser.resize(width, height);
 }
 
+/// Waits until the selected elements have exactly these texts.
+fn expect_texts(browser: &mut Browser, selector: &str, texts: &[&str]) {
+    let selector = json!(selector);
+    let shown = format!("[...document.querySelectorAll({selector})].map((it) => it.textContent)");
+    support::assert_eventually(&json!(texts), || browser.eval(&shown));
+}
+
+fn log_in(browser: &mut Browser, user: &str, password: &str) {
+    browser.wait_until("the login", "!document.querySelector('#login').hidden");
+    browser.fill("#user", user);
+    browser.fill("#password", password);
+    browser.press("#login button");
+}
+
 /// Submits the form of the keys.
 fn find(browser: &mut Browser, prefix: &str, search: &str) {
     browser.fill("#prefix", prefix);
@@ -171,12 +191,6 @@ fn see_overview(browser: &mut Browser, cluster: &mut Cluster) {
         "a rate of writes",
         "parseFloat(document.querySelector('#charts .number').innerText) > 0",
     );
-    if are_pictures_wanted() {
-        with_traffic(cluster.members[1].client, 40, || {
-            let_pass(Duration::from_secs(62));
-            picture(browser, "overview", "light");
-        });
-    }
     // A member that is down is reported, and the others are still shown.
     cluster.members[2].kill();
     browser.wait_for_text("#tiles", "2 of 3");
@@ -207,6 +221,13 @@ fn etcd_leader_is_shown_with_its_program_and_version() {
     let programs = [format!("etcd {version}"), format!("Quorate {}", env!("CARGO_PKG_VERSION"))];
     assert_eq!(browser.eval(cells), json!(["leader", programs[0], "follower", programs[1]]));
     assert_eq!(browser.eval("document.querySelectorAll('.bad').length"), 0);
+    with_traffic(cluster.members[1].client, 1, || {
+        browser.wait_until(
+            "a line",
+            "document.querySelector('#latency-of-syncs .line.color-1[d^=M]')",
+        );
+    });
+    assert_eq!(browser.eval("document.querySelectorAll('#latencies .color-0[d^=M]').length"), 0);
     cluster.members[0].kill();
     browser.wait_for_text("#members tbody tr:nth-child(1)", "down");
 }
@@ -285,7 +306,7 @@ fn views_show_members_keys_history_leases_watches_and_alarms() {
         browser.wait_for_text("#lease-table", "600 s");
         let ids =
             "[...document.querySelectorAll('#lease-table td.mono')].map((it) => it.innerText)";
-        assert_eq!(browser.eval(&format!("{ids}.sort()")), json!(["51", "52"]));
+        assert_eq!(browser.eval(ids), json!(["51", "52"]));
         see_detail_below_lease(&mut browser);
 
         browser.press("#nav a[href='#watches']");
@@ -408,24 +429,23 @@ fn login_is_required_and_limits_keys_to_the_users_prefix() {
     browser.press_named("#found .key-button", "secret");
     browser.wait_for_text("#value", "for alice");
     assert_fits_phone(&mut browser);
-    for view in ["space", "clients"] {
+    for view in ["space", "limits", "clients"] {
         browser.press(&format!("#nav a[href='#{view}']"));
         browser.wait_for_text(&format!("#{view}-wrong"), "needs a login with the role root");
     }
-    assert_eq!(browser.eval("document.querySelectorAll('#found :is(.size, .wrong)').length"), 0);
+    expect_texts(&mut browser, "#found :is(.size, .wrong:not(:empty))", &[]);
     // After a logout the data disappear.
     browser.press("#leave");
     assert_eq!(browser.eval(seen), json!(["login"]));
     assert_eq!(browser.eval("/for alice|secret/.test(document.body.textContent)"), false);
-    browser.fill("#user", "root");
-    browser.fill("#password", "rpw");
-    browser.press("#login button");
+    log_in(&mut browser, "root", "rpw");
     browser.wait_for_text("#client-table", "alice");
     browser.press("#nav a[href='#space']");
     browser.press_named("#map button", "a/");
     browser.wait_for_text("#map", "folder/");
     browser.press("#leave");
     assert_eq!(browser.eval("/alice|folder/.test(document.body.textContent)"), false);
+    assert_eq!(browser.eval("location.hash"), "#space");
     assert_eq!(browser.page_errors(), [""; 0]);
 }
 

@@ -14,6 +14,7 @@ class Refusal extends Error {
     super(message);
     this.needsLogin = status === 401 || message === "etcdserver: user name is empty";
     this.isDenied = status === 403;
+    this.isLimited = status === 429;
   }
 }
 
@@ -86,14 +87,11 @@ function bytesOf(binary) {
   return bytes;
 }
 
-/**
- * The first key after all keys with this prefix. Prefixes are text or end in a slash, so their last
- * byte is never 0xff.
- * @param {Key} prefix
- */
-const prefixEnd = (prefix) =>
-  (prefix ? prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1)
-    : "\0");
+/** The first key after all keys with this prefix, or "\0" for none. @param {Key} prefix */
+function prefixEnd(prefix) {
+  const last = bytesOf(prefix).findLastIndex((byte) => byte < 0xff);
+  return last < 0 ? "\0" : prefix.slice(0, last) + String.fromCharCode(prefix.charCodeAt(last) + 1);
+}
 
 /** The keys with a prefix, from one of them on. @param {Key} prefix */
 const rangeOf = (prefix, from = prefix) =>

@@ -1,13 +1,9 @@
-// The heaviest clients of the cluster, and the limits.
+// The heaviest clients of the cluster.
 
 /** @typedef {Partial<Record<"calls" | "read_bytes" | "written_bytes" | "refusals" | "failed_logins"
  *   | "granted_leases" | "open_watches" | "live_leases" | "calls_per_second", number>>} Load */
 /** @typedef {{address?: string, user?: string, user_agent?: string, load?: Load,
  *   prefixes?: {prefix?: string}[], last_refusal?: string}} ClientRow */
-/** @typedef {{max: ?number, used?: number}} Bound */
-/** @typedef {Record<"stored_bytes" | "calls_per_second" | "bytes_per_second" | "watches"
- *   | "leases", Bound> & {name: string, user: ?string, address: ?string, prefix: ?string,
- *   is_report_only: boolean, refusals: number}} Limit */
 
 const CLIENTS_MAX = 30;
 const CLIENT_PREFIXES_MAX = 3;
@@ -19,16 +15,14 @@ function showClients() {
 
 function refreshClients() {
   return loadUsage("clients", async (seconds, signal) => {
-    /** @type {[Coverage & {total?: Load, clients?: ClientRow[]}, Limit[]]} */
-    const [response, limits] = await Promise.all([
-      callAsRoot("clients", { rows_max: CLIENTS_MAX, seconds }, signal),
-      callAsRoot("limits", {}, signal)]);
+    /** @type {Coverage & {total?: Load, clients?: ClientRow[]}} */
+    const response = await callAsRoot("clients", { rows_max: CLIENTS_MAX, seconds }, signal);
     const { total = {}, clients = [] } = response;
+    clients.sort((a, b) => (b.load?.calls ?? 0) - (a.load?.calls ?? 0));
     const [calls, period] = [countOf(total.calls ?? 0, "call"), periodText(response.seconds ?? 0)];
     $("client-count").textContent =
       `All clients made ${calls} in the last ${period}. A marked figure is over half of its total.`;
     fillTable("client-table", clients.flatMap((it) => clientRows(it, total)), "No clients.");
-    fillTable("limit-table", limits.map(limitRow), "None. Set one with quorate ctl limit.");
     return response;
   });
 }
@@ -60,29 +54,7 @@ function clientRows({ address, user, user_agent, load = {}, prefixes = [], last_
   return [row, el("tr", { class: "error-row" }, error)];
 }
 
-/** @param {Bound} bound @param {(value: number) => string} text @param {string} unit */
-function boundLine({ max, used }, text, unit) {
-  if (max === null) return [];
-  const present = used === undefined ? []
-    : [meter(max ? used / max : 1, fullness(used, max)), `${text(used)} of `];
-  return el("p", {}, present, text(max), unit);
-}
-
-/** @param {Limit} limit */
-function limitRow(limit) {
-  /** @param {string} title @param {?string} value @param {(value: string) => Child} shown */
-  const scope = (title, value, shown) =>
-    (value === null ? [] : [el("p", {}, span("dim", title), " ", span("mono", shown(value)))]);
-  const scopes = [...scope("user", limit.user, shownText),
-    ...scope("address", limit.address, shownText), ...scope("prefix", limit.prefix, shownPrefix)];
-  return el("tr", {},
-    cell("text", el("b", {}, limit.name)), cell("text", scopes.length ? scopes : "all calls"),
-    cell("", boundLine(limit.stored_bytes, sizeText, " stored"),
-      boundLine(limit.watches, number, " watches"), boundLine(limit.leases, number, " leases"),
-      boundLine(limit.calls_per_second, number, " calls/s"),
-      boundLine(limit.bytes_per_second, sizeText, "/s")),
-    cell("", limit.is_report_only ? stateChip("reports only", "learner") : stateChip("enforced")),
-    figureCell(limit.refusals));
-}
-
-$("clients-period").addEventListener("change", showClients);
+$("clients-period").addEventListener("change", () => {
+  changeUrl("clients", controlFields("clients"));
+  showClients();
+});

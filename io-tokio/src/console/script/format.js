@@ -110,6 +110,7 @@ const periodText = (seconds) =>
   (seconds < 120 ? `${number(seconds)} s` : `${number(seconds / 60)} min`);
 /** @type {(value?: number, text?: (value: number) => string) => HTMLElement} */
 const figureCell = (value = 0, text = number) => cell(value ? "n" : "n dim", text(value));
+const compareNames = new Intl.Collator("en", { numeric: true }).compare;
 /** @param {string} id */
 const leaseName = (id) => BigInt(id).toString(16);
 

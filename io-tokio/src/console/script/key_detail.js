@@ -17,26 +17,38 @@ function closeKey() {
   document.body.append($("detail"));
   row?.remove();
   $("detail").hidden = true;
-  for (const id of ["key", "facts", "value", "history", "history-note"]) $(id).replaceChildren();
+  for (const id of ["key", "key-wrong", "facts", "value", "history", "history-note"]) {
+    $(id).replaceChildren();
+  }
   for (const button of all(".key-button")) button.ariaExpanded = "false";
 }
 
+/** The key whose detail is in this view. @param {string} view */
+const keyShownIn = (view) => ($(view).contains($("detail")) ? openedKey?.key : undefined);
+
+/** @param {string} view @param {Key} key @returns {?HTMLElement} */
+const findKeyButton = (view, key) => $(view).querySelector(`[data-key="${btoa(key)}"]`);
+
 /**
  * A button that opens and closes the detail of a key.
+ * @param {string} view
+ * @param {UrlFields & {key: Key}} fields Those of the URL while the key is open.
  * @param {Child} label
  * @param {(button: HTMLElement) => void} open
  */
-function keyButton(label, open) {
+function keyButton(view, fields, label, open) {
   const click = () => {
     const [wasOpen, top] = [button.ariaExpanded === "true", button.getBoundingClientRect().top];
     if (wasOpen) closeKey();
     else open(button);
+    changeUrl(view, wasOpen ? { key: undefined } : fields);
     // A detail that closed further up must not move this button away from the pointer.
     scrollBy(0, button.getBoundingClientRect().top - top);
     if (!wasOpen) $("detail").scrollIntoView({ block: "nearest" });
   };
   const attributes = { type: "button", class: "key-button", "aria-expanded": "false", click };
   const button = el("button", attributes, label);
+  button.dataset.key = btoa(fields.key);
   return button;
 }
 
@@ -57,7 +69,7 @@ async function openKey(key, button, parent, asOf) {
   parent.append($("detail"));
   $("detail").hidden = false;
   $("key").replaceChildren(shownKey(key));
-  drawKey(own);
+  $("value").replaceChildren(span("dim", "Loading…"));
   const { signal } = own.stop;
   const oldest = String(Math.max(1, ownStatus()?.compacted ?? 1));
   try {
@@ -71,7 +83,14 @@ async function openKey(key, button, parent, asOf) {
       drawKey(own);
     });
   } catch (error) {
-    if (!signal.aborted) $("history-note").textContent = messageOf(error);
+    if (signal.aborted) return;
+    $("key-wrong").textContent = messageOf(error);
+    // A limit of watches takes only the history away.
+    const read = await range({ key: btoa(key), revision: asOf }, signal).catch(() => undefined);
+    if (signal.aborted) return;
+    own.versions = read?.kvs.map((kv) => versionOf({ kv })) ?? [];
+    $("history-note").textContent = "incomplete";
+    drawKey(own);
   }
 }
 
@@ -94,7 +113,7 @@ function drawKey(own) {
     ["Create revision", now.created ? number(now.created) : "–"],
     ["Version", now.isDeleted ? "deleted" : number(now.version)],
     ["Size", sizeText(now.value.length)],
-    ["Lease", now.lease ? leaseName(now.lease) : "none"]];
+    ["Lease", now.lease ? leaseLink(now.lease) : "none"]];
   $("facts").replaceChildren(
     ...facts.map(([name, value]) => el("div", {}, el("dt", {}, name), el("dd", {}, value))));
   drawValue(now, own.chosen ? versions[chosen - 1] : undefined);
@@ -113,7 +132,8 @@ function drawKey(own) {
 /** @param {Version} [now] @param {Version} [before] The version to compare with. */
 function drawValue(now, before) {
   $("value-title").textContent = "Value";
-  if (!now) $("value").replaceChildren(span("dim", "–"));
+  const absence = $("key-wrong").textContent ? "not read" : "no such key";
+  if (!now) $("value").replaceChildren(span("dim", absence));
   else if (now.isDeleted) $("value").replaceChildren(span("dim", "deleted"));
   else if (before && !before.isDeleted) {
     $("value-title").append(`, compared with revision ${number(before.revision)}`);

@@ -5,7 +5,8 @@
 
 /** @typedef {{prefix: Key, revision: number, signal: AbortSignal, sizes?: Promise<Prefixes>}}
  *   Query */
-/** @typedef {{key: Key, count?: number}} Entry A key, or a folder with its number of keys. */
+// A key, or a folder with its number of keys. If a limit refused to count them, that is a minimum.
+/** @typedef {{key: Key, count?: number, refusal?: string}} Entry */
 
 /** Entries of a folder, or matches of a search, that one click adds. */
 const PAGE_ENTRIES = 100;
@@ -15,7 +16,8 @@ const SIZED_ENTRIES_MAX = 1000;
 /** A folder that is the only entry opens by itself, down to this depth. */
 const AUTO_OPEN_DEPTH_MAX = 4;
 
-/** Ends the requests for the rows that are shown. @type {AbortController | undefined} */
+// `stop` ends the requests for the rows that are shown.
+/** @type {{url: string, query: Query, stop: AbortController} | undefined} */
 let listing;
 /** Folders stay open when the keys are listed again, as at another revision. @type {Set<Key>} */
 const openFolders = new Set();
@@ -34,18 +36,30 @@ async function countKeys({ prefix, revision, signal }) {
   return (await range({ ...rangeOf(prefix), revision, count_only: true }, signal)).count;
 }
 
+/** A limit on one folder must not hide the others. @param {Query} query @param {Entry} folder */
+async function countFolder(query, folder) {
+  try {
+    folder.count = await countKeys({ ...query, prefix: folder.key });
+  } catch (error) {
+    if (!(error instanceof Refusal && error.isLimited)) throw error;
+    folder.refusal = error.message;
+  }
+}
+
 /**
  * One page of a folder, and where the next page begins. Takes at most two requests for each entry.
+ * A failure ends the page early.
  * @param {Query} query
  * @param {Key} from
- * @returns {Promise<{entries: Entry[], next?: Key}>}
+ * @returns {Promise<{entries: Entry[], next?: Key, failure?: string}>}
  */
 async function readFolder(query, from) {
   /** @type {Entry[]} */
   const entries = [];
   for (let start = from; ;) {
-    const { keys, more } = await readKeys(query, start, PAGE_ENTRIES + 1);
-    for (const key of keys) {
+    const read = await readKeys(query, start, PAGE_ENTRIES + 1).catch(messageOf);
+    if (typeof read === "string") return { entries, next: start, failure: read };
+    for (const key of read.keys) {
       const last = entries.at(-1);
       if (last?.count !== undefined && key.startsWith(last.key)) {
         last.count += 1;
@@ -57,8 +71,8 @@ async function readFolder(query, from) {
       entries.push(entry);
     }
     const last = entries.at(-1);
-    if (!more || !last) return { entries };
-    if (last.count !== undefined) last.count = await countKeys({ ...query, prefix: last.key });
+    if (!read.more || !last) return { entries };
+    if (last.count !== undefined) await countFolder(query, last);
     start = last.count === undefined ? `${last.key}\0` : prefixEnd(last.key);
   }
 }
@@ -67,10 +81,12 @@ async function readFolder(query, from) {
 function keyRow(query, key, name) {
   /** @param {HTMLElement} button */
   const open = (button) => { keyToReopen = undefined; openKey(key, button, row, query.revision); };
-  const button = keyButton(shownName(name), open);
+  const button = keyButton("keys", { key }, shownName(name), open);
   const row = el("li", {}, button);
   // The detail can only move into a row that is in the document.
-  if (key === keyToReopen) queueMicrotask(() => open(button));
+  if (key === keyToReopen) {
+    queueMicrotask(() => { open(button); changeUrl("keys", { key }, false); });
+  }
   return row;
 }
 
@@ -82,7 +98,10 @@ function folderRow(query, label, depth) {
     contents?.abort();
     contents = contents ? undefined : new AbortController();
     button.ariaExpanded = String(Boolean(contents));
-    if (row.contains($("detail"))) closeKey();
+    if (row.contains($("detail"))) {
+      closeKey();
+      changeUrl("keys", { key: undefined });
+    }
     button.nextSibling?.remove();
     if (!contents) {
       openFolders.delete(query.prefix);
@@ -126,23 +145,28 @@ async function addPage(list, query, from, depth) {
   /** @param {string} label @param {Key} start */
   const pageButton = (label, start) =>
     quietButton(label, () => { status.remove(); addPage(list, query, start, depth); });
+  /** @param {string} message @param {Key} start */
+  const fail = (message, start) =>
+    status.replaceChildren(span("wrong", message), pageButton("Try again", start));
   try {
-    const { entries, next } = await readFolder(query, from);
+    const { entries, next, failure } = await readFolder(query, from);
     const isOnly = entries.length === 1 && from === query.prefix && depth < AUTO_OPEN_DEPTH_MAX;
-    const rows = entries.map(({ key, count }) => {
+    const rows = entries.map(({ key, count, refusal }) => {
       const name = key.slice(query.prefix.lastIndexOf("/") + 1);
       if (count === undefined) return keyRow(query, key, name);
       if (isOnly) openFolders.add(key);
-      const label = [shownKey(name), span("dim", keysText(count))];
+      const label = [shownKey(name), span("dim", refusal ? "at least " : "", keysText(count))];
+      if (refusal) label.push(span("refusal", refusal));
       return folderRow({ ...query, prefix: key, sizes: undefined }, label, depth);
     });
     status.before(...rows);
     // Only the newest revision has sizes.
     if (!query.revision) addSizes(query, new Map(entries.map(({ key }, at) => [key, rows[at]])));
-    if (next) status.replaceChildren(pageButton("Show more", next));
+    if (failure !== undefined) fail(failure, next ?? from);
+    else if (next) status.replaceChildren(pageButton("Show more", next));
     else status.remove();
   } catch (error) {
-    status.replaceChildren(span("wrong", messageOf(error)), pageButton("Try again", from));
+    fail(messageOf(error), from);
   }
 }
 
@@ -196,19 +220,54 @@ function search(query, text, total) {
 }
 
 function clearKeys() {
-  listing?.abort();
+  listing?.stop.abort();
   listing = undefined;
   if ($("found").contains($("detail"))) closeKey();
   for (const id of ["found", "count", "find-wrong"]) $(id).replaceChildren();
 }
 
+/** The part of the URL that chooses the rows. */
+function listingUrl() {
+  const { prefix, search, revision } = urlFields("keys");
+  return urlOf("keys", { prefix, search, revision });
+}
+
+/** Shows what the URL names. */
+function showKeys() {
+  keyToReopen = undefined;
+  field("past").value = field("revision").value || field("past").max;
+  if (listing?.url !== listingUrl()) listKeys();
+  const { key } = urlFields("keys");
+  if (!listing || key === keyShownIn("keys")) return;
+  if (key === undefined) {
+    closeKey();
+    return;
+  }
+  // The tree may have the key on a late page, or not at all, so it gets a row above the tree.
+  if (!findKeyButton("keys", key)) {
+    $("found").querySelector(".linked")?.remove();
+    $("found").prepend(keyRow(listing.query, key, key));
+    $("found").firstElementChild?.classList.add("linked");
+  }
+  findKeyButton("keys", key)?.click();
+}
+
 /** Shows what the form asks for. */
-async function findKeys() {
-  if ($("found").contains($("detail"))) keyToReopen = openedKey?.key;
+function findKeys() {
+  keyToReopen = keyShownIn("keys") ?? keyToReopen;
+  changeUrl("keys", controlFields("keys"));
+  changeUrl("keys", { key: undefined }, false);
+  listKeys();
+}
+
+async function listKeys() {
   clearKeys();
-  listing = new AbortController();
   const [text, revision] = [field("search").value, Number(field("revision").value)];
-  const query = { prefix: keyOf(field("prefix").value), revision, signal: listing.signal };
+  const stop = new AbortController();
+  const query = { prefix: urlFields("keys").prefix ?? "", revision, signal: stop.signal };
+  listing = { url: listingUrl(), query, stop };
+  // A limit can make the first read wait.
+  $("count").textContent = "Loading…";
   try {
     const total = await countKeys(query);
     $("count").textContent = keysText(total) + (revision ? ` at revision ${number(revision)}` : "");
@@ -216,20 +275,25 @@ async function findKeys() {
     else addPage($("found"), query, query.prefix, 0);
   } catch (error) {
     if (query.signal.aborted) return;
-    const message = messageOf(error);
-    const hint = message.endsWith("permission denied") ? ". Enter a prefix that you may read." : "";
-    $("find-wrong").textContent = message + hint;
+    $("count").textContent = "";
+    $("find-wrong").textContent = messageOf(error) + hintFor(error);
   }
+}
+
+/** @param {unknown} error */
+function hintFor(error) {
+  if (!(error instanceof Refusal)) return "";
+  if (error.isLimited) return ". Limits also apply to the console, even for root.";
+  return error.message.endsWith("permission denied") ? ". Enter a prefix that you may read." : "";
 }
 
 /** Fits the slider to the revisions that the member has. */
 function drawRevisionSlider() {
   const [status, slider] = [ownStatus(), field("past")];
   if (!status) return;
-  const wasNewest = slider.value === slider.max;
   slider.min = String(Math.max(1, status.compacted));
   slider.max = String(status.revision);
-  if (wasNewest && !field("revision").value) slider.value = slider.max;
+  slider.value = field("revision").value || slider.max;
 }
 
 $("past").addEventListener("input", () => {

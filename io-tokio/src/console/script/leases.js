@@ -8,8 +8,16 @@ const LEASE_KEYS_MAX = 50;
 
 let isReadingLeases = false;
 
+/** @param {string} id */
+const leaseLink = (id) =>
+  el("a", { href: urlOf("leases", { lease: leaseName(id) }) }, leaseName(id));
+/** Whether the URL names this lease. @param {Lease} lease */
+const isSelected = ({ ID }) => leaseName(ID) === urlFields("leases").lease;
+
 function showLeases() {
   $("leases").ariaBusy = "true";
+  const shown = keyShownIn("leases");
+  if (shown !== undefined && shown !== urlFields("leases").key) closeKey();
   refreshLeases();
 }
 
@@ -19,8 +27,9 @@ async function refreshLeases() {
   try {
     /** @type {Lease[]} */
     const leases = (await call("v3/lease/leases")).leases ?? [];
+    leases.sort((a, b) => Number(BigInt(a.ID) - BigInt(b.ID)));
     const shown = [];
-    for (const { ID } of leases.slice(0, LEASES_MAX)) {
+    for (const { ID } of leases.filter((it, place) => place < LEASES_MAX || isSelected(it))) {
       // Only the leader knows how long leases live. Without one, each request would wait in vain.
       const response = ownStatus()?.leader
         ? call("v3/lease/timetolive", { ID, keys: true })
@@ -29,10 +38,13 @@ async function refreshLeases() {
     }
     // The user has logged out meanwhile.
     if (!cluster) return;
-    const more = leases.length > shown.length ? `, the first ${shown.length} shown` : "";
+    const more = leases.length > shown.length ? `, the first ${LEASES_MAX} shown` : "";
     $("lease-count").textContent = number(leases.length) + more;
-    $("lease-wrong").textContent = "";
+    const isGone = urlFields("leases").lease !== undefined && !leases.some(isSelected);
+    const gone = ["Lease ", shownKey(urlFields("leases").lease ?? ""), " does not exist."];
+    $("lease-wrong").replaceChildren(...isGone ? gone : []);
     drawLeases(shown);
+    if ($("leases").ariaBusy && !$("leases").hidden) showSelectedLease();
   } catch (error) {
     $("lease-wrong").textContent = messageOf(error);
     drawLeases([]);
@@ -40,6 +52,13 @@ async function refreshLeases() {
     isReadingLeases = false;
     $("leases").ariaBusy = null;
   }
+}
+
+function showSelectedLease() {
+  const [row, { key }] = [$("leases").querySelector("tr[aria-current]"), urlFields("leases")];
+  row?.scrollIntoView({ block: "center" });
+  const button = key === undefined ? null : findKeyButton("leases", key);
+  if (row?.contains(button) && key !== keyShownIn("leases")) button?.click();
 }
 
 /**
@@ -61,22 +80,29 @@ function drawLeases(leases) {
 }
 
 /** @param {Lease} lease */
-function leaseRow({ ID, TTL, grantedTTL, keys = [], error }) {
-  const name = cell("mono", leaseName(ID));
-  if (error) return el("tr", {}, name, el("td", { colspan: 3, class: "wrong" }, error));
+function leaseRow(lease) {
+  const { ID, TTL, grantedTTL, keys = [], error } = lease;
+  const row = el("tr", { "aria-current": isSelected(lease) ? "true" : undefined },
+    cell("mono", leaseLink(ID)));
+  if (error) {
+    row.append(el("td", { colspan: 3, class: "wrong" }, error));
+    return row;
+  }
   const [left, granted] = [Number(TTL ?? 0), Number(grantedTTL ?? 0)];
-  const buttons = keys.slice(0, LEASE_KEYS_MAX).map((text) => atob(text)).map((key) => {
-    const button = keyButton(shownKey(key), () => {
+  const shown = keys.map((text) => atob(text)).sort()
+    .filter((key, place) => place < LEASE_KEYS_MAX || key === urlFields("leases").key);
+  const buttons = shown.map((key) => {
+    const button = keyButton("leases", { lease: leaseName(ID), key }, shownKey(key), () => {
       const parent = el("td", { colspan: 4 });
       row.after(el("tr", { class: "detail-row" }, parent));
       openKey(key, button, parent, 0);
     });
-    button.ariaExpanded = String(key === openedKey?.key && $("leases").contains($("detail")));
+    button.ariaExpanded = String(key === keyShownIn("leases"));
     return button;
   });
   const hidden = keys.length - buttons.length;
   const more = hidden ? `and ${number(hidden)} more` : "";
-  const row = el("tr", {}, name,
+  row.append(
     cell("", meter(granted ? left / granted : 0), left > 0 ? `${number(left)} s` : "expired"),
     cell("n", `${number(granted)} s`),
     cell("keys", buttons, span("dim", keys.length ? more : "none")));

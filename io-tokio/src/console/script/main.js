@@ -1,17 +1,15 @@
 // The login, the choice of a view, and the polling loop.
 
 const POLL_INTERVAL_MS = 2000;
-/** For the charts and the clients. */
+/** For the charts, the clients and the limits. */
 const SLOW_POLL_INTERVAL_MS = 5000;
-const VIEWS = ["overview", "keys", "space", "clients", "services", "leases", "watches"];
 
 /** Before the first response from the server, only the login is shown. */
-function currentView() {
-  if (!cluster) return "login";
-  return VIEWS.find((view) => location.hash === `#${view}`) ?? "overview";
-}
+const currentView = () => (cluster ? viewInUrl() : "login");
 
+/** Shows what the URL names. */
 function showView() {
+  readUrl();
   const view = currentView();
   for (const id of [...VIEWS, "login"]) $(id).hidden = id !== view;
   $("bar").hidden = !cluster;
@@ -19,12 +17,17 @@ function showView() {
   for (const link of all("#nav a")) {
     link.ariaCurrent = link.getAttribute("href") === `#${view}` ? "page" : null;
   }
-  if (view === "keys" && !listing) findKeys();
-  if (view === "services") refreshServices();
+  // It tells the entries of the browser's history apart.
+  const name = all("#nav [aria-current]")[0]?.textContent;
+  document.title = name ? `${name} · Quorate` : "Quorate";
+  if (view === "keys") showKeys();
+  if (view === "services") showServices();
   if (view === "leases") showLeases();
   if (view === "overview") refreshSamples();
   if (view === "space") refreshSpace();
   if (view === "clients") showClients();
+  if (view === "limits") showLimits();
+  if (view === "watches") showFollowed();
   draw();
 }
 
@@ -47,15 +50,18 @@ function showLogin(reason) {
   keyToReopen = undefined;
   samples.length = 0;
   openFolders.clear();
+  viewFields.clear();
   closeKey();
   clearKeys();
   clearUsage();
   stopFollowing();
   serviceRead?.abort();
-  const shown = "tbody, #events, #tiles, #charts, #alarms, #where, #lease-count, "
+  const shown = "tbody, #events, #tiles, #charts, #latencies, #limit-effects, #alarms, #where, "
+    + "#lease-count, #lease-wrong, #follow-wrong, "
     + "#service-count, #service-note, #service-wrong, #store, #path, #map, #legend, #client-count";
   for (const node of all(shown)) node.replaceChildren();
   $("unreachable").hidden = true;
+  $("limit-notice").hidden = true;
   $("login-wrong").textContent = reason;
   showView();
   $("user").focus();
@@ -68,7 +74,7 @@ async function poll() {
     const now = { ...await call("vitals"), seconds: performance.now() / 1000 };
     // The user has logged out meanwhile.
     if (token !== sentToken) return;
-    now.members.sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+    now.members.sort((a, b) => compareNames(a.name, b.name));
     const before = cluster;
     cluster = now;
     $("unreachable").hidden = true;
@@ -97,7 +103,9 @@ async function slowTick() {
   if (view === "overview") await refreshSamples();
   // New rows would end the selection of a user who copies an address.
   const isSelecting = getSelection()?.type === "Range";
-  if (view === "clients" && !usageReads.has(view) && !isSelecting) await refreshClients();
+  const mayRefresh = !usageReads.has(view) && !isSelecting;
+  if (view === "clients" && mayRefresh) await refreshClients();
+  if (view === "limits" && mayRefresh) await refreshLimits();
   setTimeout(slowTick, SLOW_POLL_INTERVAL_MS);
 }
 
@@ -113,7 +121,21 @@ $("login-form").addEventListener("submit", async (event) => {
     $("login-wrong").textContent = messageOf(error);
   }
 });
-$("leave").addEventListener("click", () => showLogin(""));
+$("leave").addEventListener("click", () => {
+  // The URL may name a key. After an expired session it stays, so that the login returns there.
+  history.replaceState(null, "", `#${viewInUrl()}`);
+  showLogin("");
+});
+for (const link of /** @type {HTMLAnchorElement[]} */ (all("#nav a"))) {
+  link.addEventListener("click", (event) => {
+    if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+    event.preventDefault();
+    // The view comes back as it was left.
+    const view = link.hash.slice(1);
+    if (view !== viewInUrl()) history.pushState(null, "", urlOf(view, urlFields(view)));
+    showView();
+  });
+}
 $("theme").addEventListener("click", () => {
   const isDark = matchMedia("(prefers-color-scheme: dark)").matches;
   const now = document.documentElement.dataset.theme ?? (isDark ? "dark" : "light");

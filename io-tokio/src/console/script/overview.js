@@ -2,7 +2,7 @@
 
 /** @typedef {"term" | "committed" | "applied" | "revision" | "compacted" | "keys" | "dbSize"
  *   | "dbSizeInUse" | "leases" | "watchers" | "watchersBehind" | "streams" | "writes" | "reads"
- *   | "events" | "syncs" | "syncSeconds" | "slowApplies"} Figure */
+ *   | "sentEvents" | "syncs" | "syncSeconds" | "slowApplies"} Figure */
 /** @typedef {{lagSeconds: number, oldestRevision: number, newestRevision: number, gaps: number}}
  *   Backup */
 /** @typedef {Record<Figure, number> & {role: string, version: string, leader: ?string,
@@ -12,7 +12,7 @@
 /** @typedef {{cluster: string, member: string, members: Member[], seconds: number,
  *   plan: ?{voters: number, votersWanted: number, next: string},
  *   alarms: {member: string, alarm: string}[]}} ClusterStatus */
-/** @typedef {{reads: number, events: number, sync?: number}} Rates */
+/** @typedef {{reads: number, events?: number, sync?: number}} Rates */
 
 const BACKUP_LAG_SECONDS_MAX = 5;
 
@@ -34,7 +34,9 @@ function updateRates(before, now) {
     /** @param {Figure} name */
     const rate = (name) => grown(name) / (now.seconds - before.seconds);
     const sync = grown("syncs") ? grown("syncSeconds") / grown("syncs") : undefined;
-    memberRates.set(id, { reads: rate("reads"), events: rate("events"), sync });
+    // Older releases do not count the events that they send.
+    const events = "sentEvents" in vitals && "sentEvents" in then ? rate("sentEvents") : undefined;
+    memberRates.set(id, { reads: rate("reads"), events, sync });
   }
 }
 
@@ -68,7 +70,7 @@ function drawOverview({ members, plan }) {
   const wanted = plan?.votersWanted ? ` of ${plan.votersWanted}` : "";
   $("plan").textContent = plan && `Voters: ${plan.voters}${wanted}. The cluster ${plan.next}.`;
   drawTiles(members);
-  drawCharts();
+  drawCharts(members);
   const committed = Math.max(0, ...members.map((member) => member.vitals?.committed ?? 0));
   const rows = members.map((member) => memberRow(member, committed));
   tableBody("members").replaceChildren(...withTitles("members", rows));

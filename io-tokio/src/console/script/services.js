@@ -12,6 +12,11 @@ const MAINTENANCE_KEYS_MAX = 10000;
 /** @type {AbortController | undefined} */
 let serviceRead;
 
+function showServices() {
+  $("services").ariaBusy = "true";
+  refreshServices();
+}
+
 async function refreshServices() {
   serviceRead?.abort();
   serviceRead = new AbortController();
@@ -25,6 +30,7 @@ async function refreshServices() {
     wrong = messageOf(error);
   }
   if (signal.aborted) return;
+  $("services").ariaBusy = null;
   $("service-wrong").textContent = wrong;
   $("service-count").textContent = table.count;
   $("service-note").textContent = table.note;
@@ -61,7 +67,8 @@ const instanceCells = (address, weight, labels) => [
 /** @param {Instance[]} instances @returns {ServiceTable} */
 function discoveredTable(instances) {
   const name = field("service-name").value.trim().toLowerCase();
-  const found = instances.filter((it) => it.service.toLowerCase().includes(name));
+  const found = instances.filter((it) => it.service.toLowerCase().includes(name))
+    .sort((a, b) => compareNames(a.service, b.service) || compareNames(a.id, b.id));
   const last = instances.some((it) => it.datacenter) ? "Data centre" : "";
   const rows = found.slice(0, INSTANCES_MAX).map((it) => el("tr", {},
     cell("", shownText(it.service)), cell("mono", shownText(it.id)),
@@ -100,7 +107,11 @@ async function keysTable(needed, signal) {
   } catch (error) {
     note += ` Maintenance is not shown: ${MAINTENANCE}: ${messageOf(error)}.`;
   }
-  const rows = kvs.map((kv) => instanceRow(prefix, kv, reasons));
+  /** @type {(row: HTMLElement, column: number) => string} */
+  const nameIn = (row, column) => row.children[column].textContent ?? "";
+  // Keys have the labels of a name in reverse order.
+  const rows = kvs.map((kv) => instanceRow(prefix, kv, reasons)).sort((a, b) =>
+    compareNames(nameIn(a, 0), nameIn(b, 0)) || compareNames(nameIn(a, 1), nameIn(b, 1)));
   const text = count ? countText(count) : "none; see quorate register";
   return { rows, count: text, note, last: "Lease" };
 }
@@ -143,8 +154,14 @@ function instanceRow(prefix, { key, value = "", lease }, reasons) {
   const reason = reasons.get(addressOf(plain, port)) ?? reasons.get(plain);
   return el("tr", {}, names, instanceCells(addressOf(host, port), weight || 100, labels),
     cell("", reason === undefined ? stateChip("registered") : inMaintenance(reason)),
-    cell("mono dim", lease ? leaseName(lease) : "none"));
+    cell("mono dim", lease ? leaseLink(lease) : "none"));
 }
 
-$("service-prefix").addEventListener("change", refreshServices);
-$("service-name").addEventListener("input", refreshServices);
+$("service-prefix").addEventListener("change", () => {
+  changeUrl("services", controlFields("services"));
+  refreshServices();
+});
+$("service-name").addEventListener("input", () => {
+  changeUrl("services", controlFields("services"), false);
+  refreshServices();
+});

@@ -13,7 +13,7 @@ let spacePrefix;
 const storedBytes = ({ live_bytes = 0, history_bytes = 0 }) => live_bytes + history_bytes;
 
 /** @param {Key} start @param {boolean} isDescending Whether to enter a folder that is alone. */
-function showSpace(start, isDescending = false) {
+function showSpace(start, isDescending) {
   $("space").ariaBusy = "true";
   loadUsage("space", async (seconds, signal) => {
     for (let [prefix, depth] = [start, 0]; ; depth += 1) {
@@ -28,21 +28,30 @@ function showSpace(start, isDescending = false) {
   });
 }
 
-const refreshSpace = () => showSpace(spacePrefix ?? "", spacePrefix === undefined);
+function refreshSpace() {
+  const { prefix } = urlFields("space");
+  showSpace(prefix ?? "", prefix === undefined);
+}
+
+/** @param {Key} prefix @param {boolean} isDescending */
+function enterFolder(prefix, isDescending) {
+  changeUrl("space", { prefix });
+  showSpace(prefix, isDescending);
+}
 
 /** @param {Key} prefix @param {Prefixes} response */
 function drawSpace(prefix, { total = {}, rows = [], revision, seconds = 0 }) {
   if (prefix !== spacePrefix && !$("space").hidden) scrollTo(0, 0);
   spacePrefix = prefix;
+  changeUrl("space", { prefix }, false);
   drawPath(prefix);
   const parts = rows.map((row) => {
     const key = atob(row.prefix ?? "");
-    const click = row.is_key ? undefined : () => showSpace(key, true);
+    const click = row.is_key ? undefined : () => enterFolder(key, true);
     return { name: () => shownName(key.slice(prefix.length)), sizes: row.sizes ?? {}, click };
-  });
+  }).sort((a, b) => storedBytes(b.sizes) - storedBytes(a.sizes));
   const bytes = storedBytes(total);
-  const large = parts.filter((part) => storedBytes(part.sizes) > bytes * MAP_SHARE_MIN)
-    .sort((a, b) => storedBytes(b.sizes) - storedBytes(a.sizes));
+  const large = parts.filter((part) => storedBytes(part.sizes) > bytes * MAP_SHARE_MIN);
   const width = $("space").offsetWidth;
   const height = parseFloat(getComputedStyle($("map")).height);
   $("map").replaceChildren(...bytes ? [mapOf(withRest(large, total), width, height)] : []);
@@ -57,7 +66,7 @@ function drawSpace(prefix, { total = {}, rows = [], revision, seconds = 0 }) {
 function drawPath(prefix) {
   /** @param {Child} name @param {number} end */
   const step = (name, end) =>
-    el("button", { type: "button", click: () => showSpace(prefix.slice(0, end)) }, name);
+    el("button", { type: "button", click: () => enterFolder(prefix.slice(0, end), false) }, name);
   const names = [...prefix.matchAll(/[^/]*\/|[^/]+/g)];
   $("path").replaceChildren(step("All keys", 0),
     ...names.map(({ 0: name, index }) => step(shownKey(name), index + name.length)));
@@ -122,5 +131,8 @@ function spaceRow({ name, sizes, click }, total) {
     figureCell(sizes.writes), figureCell(sizes.written_bytes, sizeText));
 }
 
-$("space-period").addEventListener("change", refreshSpace);
+$("space-period").addEventListener("change", () => {
+  changeUrl("space", controlFields("space"));
+  refreshSpace();
+});
 $("space-refresh").addEventListener("click", refreshSpace);

@@ -45,11 +45,12 @@ async function loadUsage(view, readAndDraw) {
   usageReads.get(view)?.abort();
   const read = new AbortController();
   usageReads.set(view, read);
+  const seconds = Number(urlFields(view).seconds ?? 0);
   /** @type {Child[]} */
   let problems;
   let hasFailed = false;
   try {
-    const { absent = [] } = await readAndDraw(Number(field(`${view}-period`).value), read.signal);
+    const { absent = [] } = await readAndDraw(seconds, read.signal);
     problems = absent.map(({ name = "a member", reason = "" }) =>
       el("p", {}, shownText(`The calls to ${name} are not all counted: ${reason}`)));
   } catch (error) {
@@ -67,7 +68,7 @@ function clearUsage() {
   usageReads.clear();
   usageDenial = undefined;
   spacePrefix = undefined;
-  for (const view of ["space", "clients"]) {
+  for (const view of ["space", "clients", "limits"]) {
     $(`${view}-content`).hidden = true;
     $(`${view}-wrong`).replaceChildren();
   }

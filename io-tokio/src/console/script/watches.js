@@ -2,7 +2,7 @@
 
 const EVENTS_MAX = 200;
 
-/** @type {AbortController | undefined} */
+/** @type {{prefix: Key, stop: AbortController} | undefined} */
 let following;
 
 /** @param {ClusterStatus} status */
@@ -30,21 +30,24 @@ function eventRow(event) {
 }
 
 function stopFollowing() {
-  following?.abort();
+  following?.stop.abort();
   following = undefined;
   $("follow-go").textContent = "Follow";
 }
 
-$("follow").addEventListener("submit", async (event) => {
-  event.preventDefault();
-  if (following) { stopFollowing(); return; }
-  following = new AbortController();
-  const { signal } = following;
+/** Follows the prefix in the URL, if it has one. */
+async function showFollowed() {
+  const { prefix } = urlFields("watches");
+  if (prefix === following?.prefix) return;
+  stopFollowing();
+  if (prefix === undefined) return;
+  following = { prefix, stop: new AbortController() };
+  const { signal } = following.stop;
   $("follow-go").textContent = "Stop";
   $("follow-wrong").textContent = "";
   $("events").replaceChildren();
   try {
-    await watch(rangeOf(keyOf(field("follow-prefix").value)), signal, (events) => {
+    await watch(rangeOf(prefix), signal, (events) => {
       $("events").prepend(...events.slice(-EVENTS_MAX).map(eventRow).reverse());
       while ($("events").childElementCount > EVENTS_MAX) $("events").lastChild?.remove();
     });
@@ -53,4 +56,10 @@ $("follow").addEventListener("submit", async (event) => {
     stopFollowing();
     $("follow-wrong").textContent = messageOf(error);
   }
+}
+
+$("follow").addEventListener("submit", (event) => {
+  event.preventDefault();
+  changeUrl("watches", { prefix: following ? undefined : keyOf(field("follow-prefix").value) });
+  showFollowed();
 });

@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
-use super::{HOSTILE, assert_fits_phone, call, call_as_page, put, set_up_users, start, start_with};
+use super::{
+    HOSTILE, assert_fits_phone, call, call_as_page, log_in, put, set_up_users, start, start_with,
+};
 use crate::linked;
 use crate::support::browser::{Browser, keep_picture};
 use crate::support::following::Following;
@@ -88,7 +90,8 @@ fn expect_rows(browser: &mut Browser, rows: &[&str]) {
 
 fn assert_nothing_ran(browser: &mut Browser) {
     assert_eq!(browser.eval("document.querySelectorAll('#services img').length"), 0);
-    assert_eq!((browser.eval("document.title"), browser.page_errors()), (json!("Quorate"), vec![]));
+    assert_eq!(browser.eval("document.title"), "Services · Quorate");
+    assert_eq!(browser.page_errors(), [""; 0]);
 }
 
 #[test]
@@ -105,8 +108,11 @@ fn instances_and_bad_values_are_shown_as_text() {
     put("web/a", r#"{"host":"192.0.2.7","port":8080,"labels":{"zone":"east"}}"#);
     put("web/b", r#"{"host":"192.0.2.8","port":8080,"weight":300,"labels":{"zone":"west"}}"#);
     put("web/c", "192.0.2.9:8080");
-    browser.wait_for_text("#service-count", "4");
+    // Its key is the last one.
+    put("web/x/api/a", r#"{"host":"192.0.2.6"}"#);
+    browser.wait_for_text("#service-count", "5");
     let rows = [
+        "api.x.web.example.test|a|192.0.2.6|100||registered|none",
         "db.example.test|a|[2001:db8::1]:5432|100||registered|none",
         "web.example.test|a|192.0.2.7:8080|100|zone=east|registered|none",
         "web.example.test|b|192.0.2.8:8080|300|zone=west|registered|none",
@@ -185,12 +191,12 @@ fn list_of_discover_is_shown_with_states_filtered_and_bounded() {
 
     let many = (0..600).map(|id| instance("many", &id.to_string(), "192.0.2.1", &json!({})));
     let texts = json!({ "served": false, "maintenance": "", "labels": { HOSTILE: HOSTILE } });
-    let last = [instance(HOSTILE, HOSTILE, HOSTILE, &texts)];
+    let last = [instance(&format!("z{HOSTILE}"), HOSTILE, HOSTILE, &texts)];
     discover.list(&json!({ "many": many.collect::<Vec<_>>(), "other": last }));
     browser.wait_for_text("#service-count", "601, the first 500 shown");
     assert_eq!(browser.eval("document.querySelectorAll('#service-table tbody tr').length"), 500);
     browser.fill("#service-name", "<IMG");
-    let row = "@.example.test|@|@:8080|100|@=@|maintenance".replace('@', HOSTILE);
+    let row = "z@.example.test|@|@:8080|100|@=@|maintenance".replace('@', HOSTILE);
     expect_rows(&mut browser, &[&row]);
     assert_nothing_ran(&mut browser);
 }
@@ -253,12 +259,6 @@ fn list_of_discover_is_only_for_root_and_others_see_their_keys() {
     for (token, code) in [("", 400), ("\nauthorization: guess.1", 401), (alice.as_str(), 403)] {
         assert_eq!(call_as_page(console, "services", token, "{}").0, code, "{token}");
     }
-    let log_in = |browser: &mut Browser, user, password| {
-        browser.wait_until("the login", "!document.querySelector('#login').hidden");
-        browser.fill("#user", user);
-        browser.fill("#password", password);
-        browser.press("#login button");
-    };
     browser.open(&format!("http://{console}/console/#services"));
     log_in(&mut browser, "root", "rpw");
     expect_rows(&mut browser, &["secret.example.test|a|192.0.2.1:8080|100||served"]);

@@ -7,7 +7,9 @@ use quorate_proto::usage::quorate_usage_client::QuorateUsageClient;
 use quorate_proto::usage::{Limit, LimitsRequest};
 use serde_json::{Value, json};
 
-use super::{HOSTILE, assert_fits_phone, base64, call_as_page, expand, picture, start};
+use super::{
+    HOSTILE, assert_fits_phone, base64, call_as_page, expand, expect_texts, picture, start,
+};
 use crate::support::api::Api;
 use crate::support::browser::Browser;
 use crate::support::wire::ask;
@@ -25,7 +27,7 @@ fn put_as(server: SocketAddr, agent: &str, key: &str, kilobytes: usize) -> u16 {
     ask(server, "POST /v3/kv/put", &header, put.to_string().as_bytes()).0
 }
 
-fn change_limits(api: &Api, change: Change) {
+pub(super) fn change_limits(api: &Api, change: Change) {
     let request = LimitsRequest { change: Some(change), force: true };
     api.answer(QuorateUsageClient::new(api.channel()).limits(request)).unwrap();
 }
@@ -68,6 +70,9 @@ fn views_name_the_prefix_and_the_client_that_fill_the_store() {
     let limit = Limit { name, prefix, stored_bytes: Some(250_000), ..Limit::default() };
     change_limits(&api, Change::Set(limit));
     assert_eq!(put_as(server, "reporter/2.1", "/apps/reports/daily", 60), 429);
+    for _ in 0..7 {
+        ask(server, "POST /v3/kv/range", "user-agent: poller/3.0\r\n", br#"{"key":"Lw=="}"#);
+    }
     // The console only lists limits, whatever a request says.
     assert_eq!(call_as_page(consoles[0], "limits", "", r#"{"remove":"reports"}"#).0, 200);
     assert_eq!(call_as_page(consoles[0], "prefixes", "", r#"{"prefix":"?"}"#).0, 400);
@@ -88,9 +93,15 @@ fn see_clients(browser: &mut Browser) {
     let client = row(browser, "#client-table", "reporter/2.1");
     assert_eq!(client[0], "127.0.0.1\nreporter/2.1");
     assert_eq!(client[3..7], ["300 kB", "1", "0", "0"]);
+    // The client that wrote most has not made the most calls.
+    let calls = "[...document.querySelectorAll('#client-table tbody tr:not(.error-row)')]
+        .map((it) => parseInt(it.cells[1].innerText))";
+    let calls: Vec<u64> = serde_json::from_value(browser.eval(calls)).unwrap();
+    assert!(calls.is_sorted_by(|a, b| a >= b) && calls[0] > 6, "{calls:?}");
+    picture(browser, "clients", "dark");
+    open_view(browser, "limits");
     let limit = ["reports", "prefix /apps/reports/", "300 kB of 250 kB stored", "enforced", "1"];
     assert_eq!(row(browser, "#limit-table", "reports"), limit);
-    picture(browser, "clients", "dark");
 }
 
 fn see_space(browser: &mut Browser, api: &Api) {
@@ -116,6 +127,19 @@ fn see_space(browser: &mut Browser, api: &Api) {
 
     browser.press_named("#map button", "reports/");
     assert_eq!(row(browser, "#space-table", "daily")[..2], ["daily", "100.0 %"]);
+}
+
+#[test]
+#[release_tier(covered_by = "console::login_is_required_and_limits_keys_to_the_users_prefix")]
+fn space_is_sorted_by_share_although_a_small_key_has_most_writes() {
+    let mut browser = Browser::start();
+    let (cluster, consoles) = start(1);
+    let server = cluster.members[0].client;
+    assert_eq!((put_as(server, "a", "large", 60), put_as(server, "a", "medium", 3)), (200, 200));
+    let keys = (0..100).map(|it| (format!("busy/{it}"), Vec::new()));
+    Api::new(server).put_all(keys).unwrap();
+    browser.open(&format!("http://{}/console/#space", consoles[0]));
+    expect_texts(&mut browser, "#space-table td:first-child", &["large", "medium", "busy/"]);
 }
 
 fn see_hostile_names(browser: &mut Browser, server: SocketAddr) {

@@ -121,6 +121,13 @@ impl Browser {
         self.wait_until("the page to be there", "document.readyState === 'complete'");
     }
 
+    /// Opens a URL in a page that remembers nothing, as a user who has got it from another one.
+    pub(crate) fn open_anew(&mut self, url: &str) {
+        self.open("about:blank");
+        self.wait_until("the blank page", "location.href === 'about:blank'");
+        self.open(url);
+    }
+
     /// Evaluates a JavaScript expression on the page.
     pub(crate) fn eval(&mut self, expression: &str) -> Value {
         self.try_eval(expression).unwrap_or_else(|error| panic!("{expression}: {error}"))
