@@ -59,6 +59,7 @@ pub(super) struct Admissions {
     limiter: Limiter,
     clock: Time,
     swept_at: Time,
+    swept_version: u64,
     last_number: u64,
     calls: BTreeMap<CallId, Visit>,
     streams: BTreeMap<StreamId, Watches>,
@@ -125,8 +126,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Some(view) = self.nodes[node].view.clone() else { return admitted };
         let Some(own) = self.admissions_of(node) else { return admitted };
         let (facts, clock) = (view.facts(), own.clock);
-        if own.swept_at + SWEEP_INTERVAL <= clock {
-            own.swept_at = clock;
+        // A server may sweep at any time. With this one, the limiter sees the same versions of the
+        // limits as the oracles do.
+        if own.swept_at + SWEEP_INTERVAL <= clock || own.swept_version != facts.limits().version() {
+            (own.swept_at, own.swept_version) = (clock, facts.limits().version());
             own.limiter.sweep(facts);
         }
         let Visit { number, client, ref user, timeout, ref demand, ref mut ticket } = *visit;
