@@ -21,8 +21,8 @@ const SET_ABOUT: &str = "\
 Adds a limit, or replaces the whole limit of that name.
 
 A limit concerns the calls that match all of its --for flags. Deletions, compactions, renewals and
-root's administration are never refused. A call above a rate waits up to a few seconds before it is
-refused. --for-prefix concerns calls whose keys lie below the prefix, not wider lists or watches.
+root's administration are never refused. A call above a rate waits as long as its deadline allows.
+--for-prefix concerns calls whose keys lie below the prefix, not wider lists or watches.
 
   limit set jobs --for-prefix /jobs/ --stored-bytes 100MB
   limit set lister --for-address 10.0.0.7 --calls-per-second 10 --bytes-per-second 1MB

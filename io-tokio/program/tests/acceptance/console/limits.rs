@@ -18,16 +18,6 @@ use crate::support::background::repeat_during;
 use crate::support::browser::Browser;
 use crate::support::wire::ask;
 
-/// Holds the page's request for the number of keys in `big/` until `release()`.
-const HOLD_COUNT: &str = "{
-    const original = fetch;
-    window.fetch = async (path, options) => {
-        const { count_only, key } = JSON.parse(options.body);
-        if (count_only && key === btoa('big/')) await new Promise((it) => { window.release = it; });
-        return original(path, options);
-    };
-}";
-
 fn no_calls(name: &str) -> Limit {
     Limit { name: name.to_owned(), calls_per_second: Some(0), ..Limit::default() }
 }
@@ -49,12 +39,8 @@ fn limit_on_a_prefix_hides_only_that_folder_and_is_named_there() {
     put(server, "other/key", "readable");
     browser.open(&format!("http://{}/console/", consoles[0]));
     browser.wait_for_text("#tiles", "1 of 1");
-    browser.eval(HOLD_COUNT);
-    browser.press("#nav a[href='#keys']");
-    // The limit arrives in the middle of the listing.
-    browser.wait_until("the request for the count", "window.release");
     set(server, Limit { prefix: Some("big/".into()), ..no_calls("frozen") });
-    browser.eval("release()");
+    browser.press("#nav a[href='#keys']");
     let refusal = "limit \"frozen\" is reached";
     expect_texts(&mut browser, "#found bdi", &["a", "big/", "other/"]);
     browser.wait_for_text("#found .folder", "at least 100 keys");
