@@ -1,7 +1,7 @@
 //! The target and the rate of handovers, as in `docs/internals/member.md` under "A slow leader".
 //!
 //! - A leader that chooses its successor takes no voter that is silent, or stuck behind, if it
-//!   hears a better one.
+//!   hears a better one. A voter that awaits a snapshot is no better: it cannot take over.
 //! - Two of its handovers for a slow disk are at least [`REST_MIN`] apart.
 
 use std::collections::BTreeMap;
@@ -113,7 +113,10 @@ impl Handovers {
                 now.since(follower.heard_at) < truth.timers.shortest(Span::Heartbeats(2));
             let is_ahead =
                 follower.heard_at >= chosen.heard_at && follower.acknowledged > chosen.acknowledged;
-            member.voters.contains(other) && (is_silent && is_heard || is_stuck && is_ahead)
+            let awaits_snapshot =
+                truth.members.get(other).is_some_and(|it| it.awaits_snapshot_since.is_some());
+            let can_lead = member.voters.contains(other) && !awaits_snapshot;
+            can_lead && (is_silent && is_heard || is_stuck && is_ahead)
         };
         let Some((better, _)) = leader.followers.iter().find(is_better) else { return Ok(()) };
         Err(format!("member {id} hands over to member {to}, although member {better} is fitter"))
