@@ -36,7 +36,7 @@ fn page_lists_the_current_bugs() {
 fn bugs_have_plain_names_and_known_oracles() {
     let oracles = "admin agreement auth bounds compaction durability etcd halt history join lease \
                    linear liveness locks membership panic progress raft restore retention version \
-                   watch failover cause at-rest fitness failed-write kept";
+                   watch failover cause at-rest fitness failed-write kept fairness";
     for Bug { name, oracle, .. } in BUGS {
         assert!(name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-'), "{name}");
         assert!(oracles.split(' ').any(|known| known == *oracle), "{name}: {oracle}");

@@ -39,7 +39,7 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// Makes the ticket of a call that arrives now. `timeout` is the time that its client will wait.
+    /// Makes the ticket of a call that arrives now. Its client will wait for `timeout`.
     pub fn new(
         now: Time,
         client: Client,
@@ -47,7 +47,7 @@ impl Ticket {
         timeout: Option<Duration>,
         message_bytes: usize,
     ) -> Self {
-        let patience = match timeout {
+        let wait_max = match timeout {
             _ if demand.kind == Kind::ResumedWatch => WAIT_OF_RESUMED_WATCH,
             Some(timeout) => WAIT_MAX.min(timeout - SERVING_MAX.min(timeout / 4)),
             None => WAIT_WITHOUT_DEADLINE,
@@ -56,7 +56,7 @@ impl Ticket {
             number: 0,
             client,
             kind: demand.kind,
-            waits_until: now + patience,
+            waits_until: now + wait_max,
             bytes: message_bytes + CALL_BYTES + TOUCH_BYTES * demand.touches.len(),
             waits_at: None,
             has_waited: false,

@@ -96,7 +96,7 @@ impl Gateway {
         }
     }
 
-    /// Answers a POST. The name in its client's certificate gives no permission, so it may have one.
+    /// Answers a POST. Its client's certificate may have a name, since that gives no permission.
     pub(crate) async fn answer_call(&self, request: Request<Incoming>) -> Response<Body> {
         match self.answer_post(request).await {
             Ok(answer) => answer,

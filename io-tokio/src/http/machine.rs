@@ -21,7 +21,7 @@ use super::checks::Check;
 use super::pages::{Page, PageKind, Surface, TEXT, error_page, find, page};
 use crate::backup::{Addresses, BackupSettings};
 use crate::client::cluster_page::{COMMAND, PROTOBUF};
-use crate::grpc::{Recovery, ServiceContext};
+use crate::grpc::{Recovery, ServiceContext, own_limits};
 use crate::metrics::{self, Metrics};
 use crate::mutex::Mutex;
 use crate::transport::Dialer;
@@ -96,7 +96,8 @@ impl MachinePages {
             PageKind::Metrics => {
                 let text = match self.context.get() {
                     Some(context) => {
-                        self.metrics.page(&context.core, &context.core.view().await.ok()?)
+                        let view = context.core.view().await.ok()?;
+                        self.metrics.page(&view, own_limits(&context.core))
                     }
                     None => self.metrics.text_without_member(),
                 };

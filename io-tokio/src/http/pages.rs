@@ -17,7 +17,7 @@ use super::machine::MachinePages;
 use super::member_status::member_status;
 use crate::client::cluster_page;
 use crate::driver::CoreHandle;
-use crate::grpc::{FIGURES_PATH, figures_page};
+use crate::grpc::{FIGURES_PATH, figures_page, own_limits};
 use crate::metrics::{self, Metrics};
 use crate::status;
 use crate::transport::peers::member_page::member_list;
@@ -134,7 +134,8 @@ impl Pages {
             PageKind::Checks(checks) => self.checked(path, checks, &query).await,
             PageKind::Metrics => {
                 let kind = HeaderValue::from_static(metrics::CONTENT_TYPE);
-                self.page_of_view(kind, |view| self.metrics.page(&self.core, view)).await
+                self.page_of_view(kind, |view| self.metrics.page(view, own_limits(&self.core)))
+                    .await
             }
             PageKind::Version => page(StatusCode::OK, JSON, versions(&self.core)),
             PageKind::ClusterFlags => page(StatusCode::OK, JSON, self.cluster_flags.to_string()),

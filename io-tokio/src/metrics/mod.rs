@@ -44,9 +44,7 @@ use prometheus_client::registry::{Metric, Registry};
 use quorate_core::View;
 use quorate_core::input::Role;
 use quorate_core::member::Facts;
-
-use crate::driver::CoreHandle;
-use crate::grpc::own_limits;
+use quorate_proto::usage::LimitStatus;
 
 pub use clients::Clients;
 pub use count::{Count, Traffic};
@@ -288,8 +286,8 @@ impl Metrics {
     }
 
     /// Like `text`, with the use of that member's limits.
-    pub(crate) fn page(&self, core: &CoreHandle, view: &View) -> String {
-        self.limits.set(own_limits(core));
+    pub(crate) fn page(&self, view: &View, limits: Vec<LimitStatus>) -> String {
+        self.limits.set(limits);
         self.text(view)
     }
 

@@ -7,8 +7,9 @@
 //! The oracle `fairness` shares these records. It takes what each party has used from the outcomes
 //! of its calls, and permissions from the model.
 //!
-//! - A call waits or is refused only for a limit that is in force, matches the call, and is reached.
-//!   Deletions, compactions and renewals match no limit, and one that only reports holds nothing back.
+//! - A call waits or is refused only for a limit that is in force, matches the call, and is
+//!   reached. Deletions, compactions and renewals match no limit, and one that only reports holds
+//!   nothing back.
 //! - No rate refuses a watch that resumes, or a call that could well wait for it.
 //!
 //! The stored bytes of a prefix are the member's own figure, which its invariants compare with a
@@ -16,7 +17,7 @@
 
 mod budget;
 mod call;
-mod ledger;
+mod rate_use;
 #[cfg(test)]
 mod tests;
 
@@ -181,9 +182,9 @@ impl Running {
         if budget.room_in_rates(seen.clock) == Room::Enough {
             return unfair("is not reached");
         }
-        let patience = seen.timeout.map_or(WAIT_WITHOUT_DEADLINE, |timeout| timeout / 2);
+        let wait_max = seen.timeout.map_or(WAIT_WITHOUT_DEADLINE, |timeout| timeout / 2);
         let is_new = !self.waiting.contains_key(&seen.number);
-        if is_refused && is_new && budget.room_in_rates(seen.clock + patience) == Room::Enough {
+        if is_refused && is_new && budget.room_in_rates(seen.clock + wait_max) == Room::Enough {
             return unfair("would soon have room for it");
         }
         Ok(())

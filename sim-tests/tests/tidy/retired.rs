@@ -111,6 +111,7 @@ const TOLERATED: &[(&str, &[&str])] = &[
     // Container images.
     ("io-tokio/program/tests/acceptance/guides", &["image"]),
     ("io-tokio/program/tests/acceptance/packaging", &["image"]),
+    ("io-tokio/program/tests/acceptance/usage/kubernetes.rs", &["image"]),
 ];
 
 /// Finds retired words in a file's path, identifiers, string literals, comments and prose.

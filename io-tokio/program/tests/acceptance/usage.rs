@@ -95,13 +95,13 @@ fn leaks_are_named_and_contained_and_freeing_is_never_refused() {
 
     let revision = api.put("key", Vec::new()).unwrap();
     ctl_all(&url, &["limit set all --for-address 127.0.0.0/8 --calls-per-second 0"]);
+    ctl_all(&url, &[&format!("lease revoke {:x}", leases[1])]);
     for words in ["get key", "get key --stream", "put key 1", "lock name true"] {
         assert!(ctl(&url, words).expect_err(words).contains(r#"limit "all""#), "{words}");
     }
     api.renew(leases[0]).unwrap();
     api.compact(revision).unwrap();
-    let revoke = format!("lease revoke {:x}", leases[1]);
-    ctl_all(&url, &["del key", &revoke, "member list", "limit remove all"]);
+    ctl_all(&url, &["del key", "member list", "limit remove all"]);
     api.grant(60).unwrap();
 }
 

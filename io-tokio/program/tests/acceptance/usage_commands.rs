@@ -95,7 +95,7 @@ fn clients_are_named_to_root_only() {
     assert!(!shown.contains("Most watches") && !shown.contains('\x1b'), "{shown}");
     assert_eq!(as_json(&url, "clients --user root:pw")["total"]["failed_logins"], 1);
     let set = lines(&url, "limit set a --for-user app --watches 1 --user root:pw");
-    assert_eq!(set[2], "a     user app  0 of 1 watches  0");
+    assert_eq!(set[2], "a     user app  0 of 1 watches  0        0");
     assert_fails(&url, "clients --user app:pw", "set --user to a user with the role root");
     let note = Some("clients are not shown: that needs the role root".to_owned());
     assert_eventually(&note, || lines(&url, "top --once --interval 1ms --user app:pw").pop());
@@ -110,10 +110,10 @@ fn limits_are_set_listed_and_removed() {
     ctl_all(&url, &["limit set a --for-prefix /a/ --stored-bytes 0.3kB", rates]);
     ctl(&url, "put /a/y 1").unwrap_err();
     let row = "b     address 10.0.0.0/24  \
-        5 calls/s, 1.0 MB/s, 0 of 2 watches, 0 of 3 leases  0 (report only)";
+        5 calls/s, 1.0 MB/s, 0 of 2 watches, 0 of 3 leases  0        0 (report only)";
     assert_eq!(lines(&url, "limit list")[3], row);
     assert_eq!(lines(&url, "limit remove b"), ["Limit b removed"]);
-    assert_eq!(lines(&url, "limit")[2], "a     prefix /a/  400 B of 300 B stored  1");
+    assert_eq!(lines(&url, "limit")[2], "a     prefix /a/  400 B of 300 B stored  0        1");
     let limit = json!({ "name": "a", "prefix": "L2Ev", "stored_bytes": 300 });
     assert_eq!(as_json(&url, "limit")["limits"][0]["limit"], limit);
     assert_fails(&url, "limit set c --stored-bytes much", "write a size such as");

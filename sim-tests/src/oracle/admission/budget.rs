@@ -10,7 +10,7 @@ use quorate_proto::usage::Limit;
 
 use super::Running;
 use super::call::{Call, Kind};
-use super::ledger::Ledger;
+use super::rate_use::RateUse;
 use crate::history::Logged;
 use crate::model::{Aside, Compaction, Model, Settings};
 
@@ -66,8 +66,8 @@ pub(super) struct Budget {
     pub(super) limit: Limit,
     /// The calls that it has admitted, each with the leases of its puts that the member knew.
     admitted: BTreeMap<u64, Vec<i64>>,
-    calls: Ledger,
-    bytes: Ledger,
+    calls: RateUse,
+    bytes: RateUse,
     /// The leases of puts that may have been made, and whether the member surely counts each.
     leases: BTreeMap<i64, bool>,
 }

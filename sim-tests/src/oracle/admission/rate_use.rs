@@ -1,7 +1,7 @@
 //! The use of one rate, of calls or of bytes.
 //!
 //! A member must set aside what a call may use before it knows the outcome, and gives the rest back
-//! later. So the ledger has two views: a limit that has room by the real use must not hold a call
+//! later. So this record has two views: a limit that has room by the real use must not hold a call
 //! back, and one that has none even after all that was given back must do so.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ const SECOND: i128 = 1_000_000_000;
 const ROUNDING: i128 = SECOND / 10_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(super) struct RateUse {
     /// What calls have used, or may still use.
     used: Vec<(Time, i128)>,
     /// The place of each call's first line in `used`.
@@ -24,7 +24,7 @@ pub(super) struct Ledger {
     booked: Vec<(Time, i128)>,
 }
 
-impl Ledger {
+impl RateUse {
     pub(super) fn set_aside(&mut self, now: Time, call: u64, amount: u64, is_sure: bool) {
         self.lines.insert(call, self.used.len());
         self.used.push((now, amount.into()));

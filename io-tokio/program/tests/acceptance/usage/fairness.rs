@@ -69,7 +69,7 @@ fn prefix_pays_only_for_its_own_keys_and_only_for_calls_with_an_effect() {
     let not_taken = RequestTxn(txn(vec![], vec![RequestPut(put("/team/a", 1_000_000))]));
     api.answer(api.kv().txn(txn(vec![not_taken], vec![]))).unwrap();
     assert_eq!(charged(&cluster, "team"), [0.0, 0.0]);
-    assert_eq!(as_json(&url, "usage /team/")["total"]["writes"], 0);
+    assert_eq!(as_json(&url, "usage /team/")["total"], serde_json::json!({}));
 
     // These responses are large enough to be sent in pieces.
     let list = |key: &'static str, end: &'static str| {
