@@ -25,7 +25,7 @@ pub struct Client {
     pub address: Option<IpAddr>,
     /// The user, or the name in the certificate; empty if there is none.
     pub user: Arc<str>,
-    /// No limit depends on it, because a client chooses it freely.
+    /// It only decides whose turn it is, because a client chooses it freely.
     pub user_agent: Arc<str>,
 }
 

@@ -90,12 +90,14 @@ impl Limiter {
         }
         let mut reported = None;
         for meter in meters {
-            let shortage = meter.shortage(now, ticket.number).map(|it| it.bound);
-            match meter.exceeded_bound(facts, demand).or(shortage) {
-                None => ticket.shares.push(meter.take(now, facts, demand)),
-                Some(bound) if meter.limit.is_report_only => reported = Some(meter.object(&bound)),
+            if meter.limit.is_report_only {
+                reported = meter.forecast(now, facts, ticket, demand).or(reported);
+            } else if meter.shortage(now, ticket).is_none() {
+                ticket.turn_at(meter.number).inspect(|turn| meter.queue.note_admitted(*turn));
+                ticket.shares.push(meter.take(now, facts, demand));
+            } else {
                 // It must not delay the calls of its client, who could not help the interruption.
-                Some(_) => debug_assert_eq!(demand.kind, Kind::ResumedWatch),
+                debug_assert_eq!(demand.kind, Kind::ResumedWatch);
             }
             meter.watches += u64::from(demand.kind.is_watch());
         }
@@ -226,11 +228,12 @@ fn hold_back(
         }
     }
     let binding = meters.iter_mut().filter(|meter| !meter.limit.is_report_only);
-    let short = binding.filter_map(|meter| Some((meter.shortage(now, ticket.number)?, meter)));
+    let short = binding.filter_map(|meter| Some((meter.shortage(now, ticket)?, meter)));
     let (shortage, meter) = short.max_by_key(|(shortage, _)| shortage.shortest_wait)?;
     let time_left = ticket.waits_until.since(now);
     let has_hope = demand.kind == Kind::ResumedWatch || shortage.shortest_wait <= time_left;
-    if has_hope && !time_left.is_zero() && meter.queued_bytes + ticket.bytes <= queue_bytes_max {
+    let may_wait = has_hope && !time_left.is_zero();
+    if may_wait && meter.queue.bytes + ticket.bytes <= queue_bytes_max {
         meter.enqueue(ticket);
         let pause = shortage.expected_wait.clamp(PAUSE_MIN, PAUSE_MAX).min(time_left);
         return Some(Decision::Wait { limit: meter.limit.name.clone(), pause });
@@ -238,5 +241,9 @@ fn hold_back(
     if demand.kind == Kind::ResumedWatch {
         return None;
     }
-    Some(Decision::Refuse(meter.refuse(now, ticket, &shortage.bound)))
+    let mut refused = meter.refuse(now, ticket, &shortage.bound);
+    if may_wait {
+        refused.text += ", and its waiting calls have no memory left for this one";
+    }
+    Some(Decision::Refuse(refused))
 }

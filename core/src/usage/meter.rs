@@ -1,6 +1,6 @@
 //! One limit at one member: how much of it is used, and whether a call fits.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,6 +9,7 @@ use quorate_proto::usage::{Limit, LimitStatus};
 
 use super::clean_up::CleanUp;
 use super::network::Network;
+use super::queue::{Queue, Turn};
 use super::rate::Rate;
 use super::{Client, Demand, Ending, Kind, Refused, Ticket, Touch};
 use crate::ids::LeaseId;
@@ -30,9 +31,7 @@ pub(super) struct Meter {
     calls: Option<Rate>,
     bytes: Option<Rate>,
     prompt_refusals: Rate,
-    /// The tickets of the calls that wait for its rates, in order, and their memory.
-    queue: VecDeque<u64>,
-    pub(super) queued_bytes: usize,
+    pub(super) queue: Queue,
     /// The bytes of the last call. They stand for those of each call that waits.
     usual_bytes: u64,
     pub(super) watches: u64,
@@ -80,8 +79,7 @@ impl Meter {
             calls: limit.calls_per_second.map(Rate::new),
             bytes: limit.bytes_per_second.map(Rate::new),
             prompt_refusals: Rate::new(PROMPT_REFUSALS_PER_SECOND),
-            queue: VecDeque::new(),
-            queued_bytes: 0,
+            queue: Queue::default(),
             usual_bytes: 0,
             watches: 0,
             leases: BTreeSet::new(),
@@ -155,8 +153,8 @@ impl Meter {
     }
 
     /// Returns the rate that lacks room for this ticket and for those that wait before it.
-    pub(super) fn shortage(&self, now: Time, ticket: u64) -> Option<Shortage> {
-        let ahead = self.queue.partition_point(|waiting| *waiting < ticket) as u64;
+    pub(super) fn shortage(&self, now: Time, ticket: &Ticket) -> Option<Shortage> {
+        let ahead = self.queue.count_before(self.turn_of(ticket)) as u64;
         // The size of a response is known only afterwards, so a call needs room for one byte.
         let expected_bytes = ahead.saturating_mul(self.usual_bytes).saturating_add(1);
         let needs = [
@@ -176,20 +174,47 @@ impl Meter {
         shortages.max_by_key(|shortage| shortage.shortest_wait)
     }
 
+    /// A call keeps its turn from one pause to the next.
+    fn turn_of(&self, ticket: &Ticket) -> Turn {
+        ticket.turn_at(self.number).unwrap_or_else(|| self.queue.next_turn(ticket))
+    }
+
     pub(super) fn enqueue(&mut self, ticket: &mut Ticket) {
-        let place = self.queue.partition_point(|waiting| *waiting < ticket.number);
-        self.queue.insert(place, ticket.number);
-        self.queued_bytes += ticket.bytes;
-        self.status.delays += u64::from(!ticket.has_waited);
+        let turn = self.turn_of(ticket);
+        self.queue.insert(ticket, turn);
+        if ticket.turn_at(self.number).is_none() {
+            self.status.delays += u64::from(!ticket.has_waited());
+            ticket.turns.push((self.number, turn));
+        }
         ticket.waits_at = Some(self.number);
-        ticket.has_waited = true;
     }
 
     pub(super) fn dequeue(&mut self, ticket: &Ticket) {
-        let place = self.queue.binary_search(&ticket.number);
-        debug_assert!(place.is_ok(), "{ticket:?} is not in its queue");
-        place.ok().and_then(|place| self.queue.remove(place));
-        self.queued_bytes -= ticket.bytes;
+        self.queue.remove(ticket, self.turn_of(ticket));
+    }
+
+    /// Admits a call that [`shortage`](Self::shortage) or a bound may speak against, as a limit
+    /// does that only reports. It counts the call as if it were in force, and returns its refusal.
+    pub(super) fn forecast(
+        &mut self,
+        now: Time,
+        facts: &Facts,
+        ticket: &mut Ticket,
+        demand: &Demand,
+    ) -> Option<String> {
+        if let Some(bound) = self.exceeded_bound(facts, demand) {
+            return Some(self.object(&bound));
+        }
+        match self.shortage(now, ticket) {
+            None => {}
+            Some(_) if demand.kind == Kind::ResumedWatch => return None,
+            Some(it) if it.shortest_wait <= ticket.waits_until.since(now) => {
+                self.status.delays += 1;
+            }
+            Some(it) => return Some(self.object(&it.bound)),
+        }
+        ticket.shares.push(self.take(now, facts, demand));
+        None
     }
 
     /// Sets aside the most that a call can use.
@@ -275,7 +300,7 @@ impl Meter {
     }
 
     /// Counts a refusal, and names the limit and its bound for a client.
-    pub(super) fn object(&mut self, bound: &str) -> String {
+    fn object(&mut self, bound: &str) -> String {
         self.status.refusals += 1;
         let Limit { name, user, address, prefix, .. } = &self.limit;
         let scopes = [

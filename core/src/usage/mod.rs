@@ -18,6 +18,7 @@ mod meter;
 mod network;
 mod prefix_tree;
 mod prefix_uses;
+mod queue;
 mod rate;
 mod report;
 #[cfg(test)]

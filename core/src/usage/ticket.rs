@@ -4,6 +4,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::meter::Share;
+use super::queue::Turn;
 use super::{Client, Demand, Kind};
 use crate::error::Refusal;
 use crate::ids::LeaseId;
@@ -33,7 +34,8 @@ pub struct Ticket {
     pub(super) bytes: usize,
     /// The meter in whose queue it waits.
     pub(super) waits_at: Option<u64>,
-    pub(super) has_waited: bool,
+    /// Its turn at each meter for which it has waited.
+    pub(super) turns: Vec<(u64, Turn)>,
     /// What it holds of each meter, once it is admitted.
     pub(super) shares: Vec<Share>,
 }
@@ -59,14 +61,18 @@ impl Ticket {
             waits_until: now + wait_max,
             bytes: message_bytes + CALL_BYTES + TOUCH_BYTES * demand.touches.len(),
             waits_at: None,
-            has_waited: false,
+            turns: Vec::new(),
             shares: Vec::new(),
         }
     }
 
     /// Whether a rate has delayed it.
     pub const fn has_waited(&self) -> bool {
-        self.has_waited
+        !self.turns.is_empty()
+    }
+
+    pub(super) fn turn_at(&self, meter: u64) -> Option<Turn> {
+        self.turns.iter().find(|(at, _)| *at == meter).map(|(_, turn)| *turn)
     }
 }
 

@@ -39,14 +39,14 @@ impl EachLimit {
         count("quorate_limit_charged_bytes_total", "Bytes that a limit counted", |_, it| {
             vec![(None, it.bytes)]
         });
-        count("quorate_limit_delayed_calls_total", "Calls that waited for a limit", |_, it| {
-            vec![(None, it.delays)]
+        count("quorate_limit_delayed_calls_total", "Calls that waited for a limit", |limit, it| {
+            vec![(None, if limit.is_report_only { 0 } else { it.delays })]
         });
         count("quorate_limit_refused_calls_total", "Calls that a limit refused", |limit, it| {
             vec![(None, if limit.is_report_only { 0 } else { it.refusals })]
         });
         count("quorate_limit_reported_calls_total", "Calls that a limit reported", |limit, it| {
-            Vec::from_iter(limit.is_report_only.then_some((None, it.refusals)))
+            Vec::from_iter(limit.is_report_only.then_some((None, it.refusals + it.delays)))
         });
         limits
     }

@@ -22,6 +22,7 @@ mod rate_use;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 use quorate_core::ids::MemberId;
 use quorate_core::member::{Facts, Limits, StateInput};
@@ -55,8 +56,8 @@ struct Running {
     /// One for each limit that may refuse.
     budgets: Vec<Budget>,
     open: BTreeMap<u64, Call>,
-    /// The limit for which each call waits.
-    waiting: BTreeMap<u64, String>,
+    /// The limit for which each call waits, and its sender's user and address.
+    waiting: BTreeMap<u64, (String, String, Ipv4Addr)>,
     granted: Vec<(i64, Call)>,
 }
 
@@ -176,7 +177,12 @@ impl Running {
         if is_refused && call.kind == Kind::ResumedWatch {
             return unfair("has room for this watch that resumes");
         }
-        if self.waiting.range(..seen.number).any(|(_, limit)| limit == name) {
+        // Clients take turns, and the calls of one client keep their order.
+        let may_be_ahead = self.waiting.iter().any(|(number, (limit, user, address))| {
+            let is_other_client = (user.as_str(), *address) != (seen.user, seen.address);
+            limit == name && (*number < seen.number || is_other_client)
+        });
+        if may_be_ahead {
             return Ok(());
         }
         if budget.room_in_rates(seen.clock) == Room::Enough {
@@ -197,7 +203,9 @@ impl Running {
         leases: &Leases,
     ) -> Result<(), String> {
         self.waiting.remove(&seen.number);
-        self.waiting.extend(seen.waits_for.map(|limit| (seen.number, limit.to_owned())));
+        if let Some(limit) = seen.waits_for {
+            self.waiting.insert(seen.number, (limit.into(), seen.user.into(), seen.address));
+        }
         if seen.refused_by.or(seen.waits_for).is_some() {
             return Ok(());
         }

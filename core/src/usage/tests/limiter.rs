@@ -141,6 +141,35 @@ fn calls_above_a_rate_wait_in_order_as_long_as_their_deadlines_allow() {
 }
 
 #[test]
+fn client_with_many_waiting_calls_delays_another_by_one_call_only() {
+    let mut member = Member::with(Limit { calls_per_second: Some(1), ..for_prefix() });
+    let call = put("a/k", 1);
+    let mut noisy: Vec<_> = (0..20).map(|_| member.arrive("app", &call, 30 * SECOND, 0)).collect();
+    for ticket in &mut noisy {
+        assert!(!matches!(member.ask(ticket, &call), Decision::Refuse(_)));
+    }
+    let mut quiet = member.arrive("quiet", &call, 5 * SECOND, 0);
+    assert!(matches!(member.ask(&mut quiet, &call), Decision::Wait { .. }));
+    let mut second = |tickets: [&mut Ticket; 2]| {
+        member.now += SECOND;
+        tickets.map(|ticket| matches!(member.ask(ticket, &call), Decision::Admit { .. }))
+    };
+    assert_eq!(second([&mut quiet, &mut noisy[1]]), [false, true]);
+    assert_eq!(second([&mut noisy[2], &mut quiet]), [false, true]);
+}
+
+#[test]
+fn limit_that_only_reports_counts_as_it_would_in_force() {
+    for is_report_only in [false, true] {
+        let limit = Limit { calls_per_second: Some(2), is_report_only, ..for_user() };
+        let mut member = Member::with(limit);
+        member.crowd(7, &put("k", 1), 2 * SECOND);
+        let status = &member.limiter.status(&member.facts)[0];
+        assert_eq!((status.calls, status.delays, status.refusals), (5, 3, 2), "{is_report_only}");
+    }
+}
+
+#[test]
 fn lists_that_wait_for_a_rate_of_bytes_do_not_all_begin_at_once() {
     let mut member = Member::with(Limit { bytes_per_second: Some(500), ..for_user() });
     let admitted = member.crowd(4, &Demand::of_range(&range(b"a", b"z")), 60 * SECOND);
