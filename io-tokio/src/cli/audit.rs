@@ -35,7 +35,8 @@ fn parse_output(word: &str) -> Result<LogOutput, CliError> {
         return Ok(LogOutput::Stdout);
     }
     let is_stream = |word: &str| !matches!(LogOutput::parse(word.trim()), LogOutput::File(_));
-    if word.starts_with('-') || word.contains(',') && word.split(',').any(is_stream) {
+    let is_switch = ["true", "false", "yes", "no", "on", "off"].contains(&word);
+    if is_switch || word.starts_with('-') || word.contains(',') && word.split(',').any(is_stream) {
         return Err(CliError::settings(format!(
             "invalid --audit-log {word:?}; set one file, or stdout, or stderr"
         )));
@@ -140,7 +141,7 @@ mod tests {
         ] {
             assert_eq!(read(word, "*").unwrap().output, expected);
         }
-        for word in ["stdout,audit.log", "--console"] {
+        for word in ["stdout,audit.log", "--console", "false"] {
             assert!(read(word, "*").unwrap_err().starts_with("invalid --audit-log"));
         }
     }

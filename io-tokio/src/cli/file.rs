@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Keys may be in any case. Durations are whole nanoseconds, as in etcd. Unknown keys are ignored,
-//! with a warning.
+//! with a warning, unless they seem to be meant for the audit log.
 //!
 //! See etcd v3.7.1 `server/embed/config.go` (ConfigFromFile)
 
@@ -172,6 +172,12 @@ impl Content {
 
     fn take_flag(&mut self, place: &str, name: &str, value: &Value) -> Result<(), String> {
         let Some(flag) = Named::find(name).filter(|_| !NOT_KEYS.contains(&name)) else {
+            // Nobody would miss the lines until an auditor asks for them.
+            if name.starts_with("audit") {
+                return Err(format!(
+                    "unknown key {place}; write audit-log, audit-write-prefix or audit-read-prefix"
+                ));
+            }
             self.ignore(place);
             return Ok(());
         };
@@ -309,6 +315,7 @@ mod tests {
         for (text, why) in [
             ("grpc-keepalive-min-time: 10m", "must be a whole number of nanoseconds"),
             ("name: {a: b}", "must be a text, a number or a list"),
+            ("audit-read-prefixes: /a/", "write audit-log, audit-write-prefix or"),
             ("socket-options: 5", "must be a map"),
             ("[1, 2]", "the file must be a map"),
             ("name: 'a", ""),

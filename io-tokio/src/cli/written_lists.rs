@@ -121,6 +121,9 @@ fn used_entries(flags: &Flags, flag: &str) -> Vec<String> {
 /// Compares what was written with the flags that are used. Returns the warnings.
 pub(super) fn check(lists: &[WrittenList], flags: &Flags) -> Result<Vec<String>, CliError> {
     let mut warnings = Vec::new();
+    if flags.audit_log.is_empty() && lists.iter().any(|written| written.flag == AUDIT_LOG) {
+        warnings.push(format!("--{AUDIT_LOG} is empty, so this member audits nothing"));
+    }
     for written in lists {
         let Some(loss) = written.find_loss(flags) else { continue };
         let text = format!("{} {loss}", written.place());
@@ -237,11 +240,19 @@ mod tests {
     fn whole_or_unused_audit_settings_are_read_without_a_warning() {
         for settings in [
             "--audit-log=a --audit-log=b --audit-read-prefix=/a/ --audit-read-prefix=/b/",
-            "--audit-log= --audit-read-prefix=|ETCD_AUDIT_WRITE_PREFIX=",
+            "--audit-read-prefix=|ETCD_AUDIT_WRITE_PREFIX=",
             "--audit-log=a --audit-read-prefix=/a/|ETCD_AUDIT_READ_PREFIX=",
             "--audit-log=a|audit-log: a\naudit-read-prefix:\n- /a/\n- /b/",
         ] {
             assert_eq!(read(settings), Ok((0, Vec::new())), "{settings}");
+        }
+    }
+
+    #[test]
+    fn empty_audit_log_is_warned_of() {
+        for settings in ["--audit-log= --audit-read-prefix=", "ETCD_AUDIT_LOG=", "audit-log:"] {
+            let warning = "--audit-log is empty, so this member audits nothing".to_owned();
+            assert_eq!(read(settings), Ok((0, vec![warning])), "{settings}");
         }
     }
 

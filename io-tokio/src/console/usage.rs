@@ -86,6 +86,7 @@ fn limit_json(status: LimitStatus) -> Value {
         "watches": { "max": limit.watches, "used": status.watches },
         "leases": { "max": limit.leases, "used": status.leases },
         "is_report_only": limit.is_report_only,
+        "delays": status.delays,
         "refusals": status.refusals,
     })
 }

@@ -118,6 +118,7 @@ fn limits_are_set_listed_and_removed() {
     assert_eq!(as_json(&url, "limit")["limits"][0]["limit"], limit);
     assert_fails(&url, "limit set c --stored-bytes much", "write a size such as");
     assert_fails(&url, "limit set c --for-prefix a --for-prefix b", "has one --for-prefix");
+    assert_fails(&url, "limit set c --for-prefix /a/,/b/", "has one --for-prefix");
     assert_fails(&url, "limit set c --for-prefix /a/*", "leave out the *");
     assert_fails(&url, "limit set c --for-user app --watches 1", "clients have no user");
     assert_fails(&url, "limit quota 0", "name a size above 0");

@@ -3,7 +3,7 @@
 /** @typedef {{max: ?number, used?: number}} Bound */
 /** @typedef {Record<"stored_bytes" | "calls_per_second" | "bytes_per_second" | "watches"
  *   | "leases", Bound> & {name: string, user: ?string, address: ?string, prefix: ?string,
- *   is_report_only: boolean, refusals: number}} Limit */
+ *   is_report_only: boolean, delays: number, refusals: number}} Limit */
 
 const LIMIT_NOTICE_SECONDS = 60;
 
@@ -58,5 +58,5 @@ function limitRow(limit) {
       boundLine(limit.calls_per_second, number, " calls/s"),
       boundLine(limit.bytes_per_second, sizeText, "/s")),
     cell("", limit.is_report_only ? stateChip("reports only", "learner") : stateChip("enforced")),
-    figureCell(limit.refusals));
+    figureCell(limit.delays), figureCell(limit.refusals));
 }

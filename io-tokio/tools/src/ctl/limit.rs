@@ -79,7 +79,7 @@ pub(super) struct Set {
     /// most live leases, at each member
     #[arg(long)]
     leases: Option<u64>,
-    /// refuse nothing; only count and log what would be refused
+    /// refuse nothing; only count what would wait or be refused
     #[arg(long)]
     report_only: bool,
     #[arg(value_name = "<name>")]
@@ -138,6 +138,10 @@ fn parse_prefix(word: OsString) -> Result<Bytes, Failure> {
     let prefix = word.into_vec();
     if prefix.ends_with(b"*") {
         return Err(Failure::usage("--for-prefix takes no pattern; leave out the *"));
+    }
+    // Keys such as names in LDAP have commas, too.
+    if prefix.windows(2).any(|pair| pair == b",/" || pair == b"/,") {
+        return Err(Failure::usage("a limit has one --for-prefix, no list; set a limit for each"));
     }
     Ok(prefix.into())
 }

@@ -98,6 +98,21 @@ fn limit_on_the_viewers_address_is_named_in_each_view_that_it_affects() {
 }
 
 #[test]
+fn table_of_limits_tells_delayed_calls_from_refused_ones() {
+    let mut browser = Browser::start();
+    let (cluster, consoles) = start(1);
+    let member = &cluster.members[0];
+    let (name, prefix) = ("slow".to_owned(), Some("/jobs/".into()));
+    set(member.client, Limit { name, prefix, calls_per_second: Some(1), ..Limit::default() });
+    let api = member.api();
+    while member.metric("quorate_limit_delays_total") == 0.0 {
+        api.put("/jobs/1", Vec::new()).unwrap();
+    }
+    browser.open(&format!("http://{}/console/#limits", consoles[0]));
+    expect_texts(&mut browser, "#limit-table td.n", &["1", "0"]);
+}
+
+#[test]
 #[release_tier(covered_by = "console::limits::notice_counts_only_the_last_minute")]
 fn overview_names_to_root_the_limits_that_refuse_at_any_member() {
     let mut browser = Browser::start();

@@ -100,7 +100,8 @@ fn see_clients(browser: &mut Browser) {
     assert!(calls.is_sorted_by(|a, b| a >= b) && calls[0] > 6, "{calls:?}");
     picture(browser, "clients", "dark");
     open_view(browser, "limits");
-    let limit = ["reports", "prefix /apps/reports/", "300 kB of 250 kB stored", "enforced", "1"];
+    let limit =
+        ["reports", "prefix /apps/reports/", "300 kB of 250 kB stored", "enforced", "0", "1"];
     assert_eq!(row(browser, "#limit-table", "reports"), limit);
 }
 
