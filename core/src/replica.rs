@@ -417,7 +417,8 @@ impl Replica {
         self.announce_role("");
         self.flush_proposals();
         self.stands_first &= self.role.term.get() <= 1;
-        if (self.stands_first || self.node.is_sole_voter()) && self.may_campaign() {
+        let is_due = !self.role.is_leader && (self.stands_first || self.node.is_sole_voter());
+        if is_due && self.may_campaign() {
             self.node.campaign_now();
         }
         self.run_failover();

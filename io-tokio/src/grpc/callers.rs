@@ -23,9 +23,10 @@ use super::preconditions::{CLIENT_API_VERSION, HAS_LEADER};
 use super::reply_memory::PREFIX_BYTES;
 use super::{ServiceContext, unary};
 use crate::driver::CoreHandle;
-use crate::status::{REPEATS, SENT_AWAY};
+use crate::status::SENT_AWAY;
 use crate::transport::{ConnectionNumber, InputEnd, RefusedStream};
 
+static REPEATS: HeaderName = HeaderName::from_static(crate::status::REPEATS);
 static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// The most bytes of a request that are looked at before it is admitted.
 const LOOKED_AT_BYTES_MAX: usize = 16 << 10;
@@ -33,20 +34,23 @@ const LOOKED_AT_BYTES_MAX: usize = 16 << 10;
 const END_NOTICED_WITHIN: Duration = Duration::from_millis(10);
 
 fn library_of(headers: &HeaderMap) -> Library {
-    let agent = headers.get(USER_AGENT).and_then(|it| it.to_str().ok()).unwrap_or_default();
-    if agent.contains("grpc-go/") && headers.contains_key(&CLIENT_API_VERSION) {
-        return Library::Go;
+    match library_in_agent(headers) {
+        Some(Library::Go) if headers.contains_key(&CLIENT_API_VERSION) => Library::Go,
+        _ if headers.contains_key(&REPEATS) => Library::Repeating,
+        Some(Library::Go) | None => Library::Other,
+        Some(library) => library,
     }
-    if headers.contains_key(REPEATS) {
-        return Library::Repeating;
-    }
-    if agent.contains("grpc-java") {
-        return Library::Java;
-    }
-    if agent.contains("grpc-node") {
-        return Library::Node;
-    }
-    Library::Other
+}
+
+/// Each call passes this, so it reads the user agent only once.
+fn library_in_agent(headers: &HeaderMap) -> Option<Library> {
+    let agent = headers.get(USER_AGENT)?.as_bytes();
+    (0..agent.len()).find_map(|at| match agent[at..].strip_prefix(b"grpc-")? {
+        rest if rest.starts_with(b"go/") => Some(Library::Go),
+        rest if rest.starts_with(b"java") => Some(Library::Java),
+        rest if rest.starts_with(b"node") => Some(Library::Node),
+        _ => None,
+    })
 }
 
 /// The client of a call that needs the cluster.
