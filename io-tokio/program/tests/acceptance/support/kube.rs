@@ -18,6 +18,8 @@ pub(crate) struct Kube(SocketAddr);
 impl Kube {
     /// Starts a server, which runs until the first result is dropped.
     pub(crate) fn start(machines: &Machines, flags: &[&str]) -> (Following, Self) {
+        // Calls may come from other threads, which must not look for programs.
+        find_client("curl");
         let program = workspace().join("target/kube-apiserver/bin/kube-apiserver");
         let (secret, address, users) =
             (&machines.secret, free_addr(), machines.dir().join("users"));
@@ -44,7 +46,7 @@ impl Kube {
     }
 
     pub(crate) fn curl(self, path: &str, flags: &[&str]) -> Command {
-        let mut call = Command::new(find_client("curl"));
+        let mut call = Command::new("curl");
         call.args(["-sSNk", "--fail-with-body", "--noproxy", "*", "--oauth2-bearer", "token"]);
         call.args(flags).arg(format!("https://{}/{path}", self.0));
         call
