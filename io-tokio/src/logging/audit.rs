@@ -97,7 +97,10 @@ impl AuditLog {
         settings: &AuditSettings,
         on_drop: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<Self> {
-        let output = Output::open(&settings.output, Some(settings.rotation))?;
+        let mut output = Output::open(&settings.output, Some(settings.rotation))?;
+        output.on_failed_rotation = |error| {
+            warn!(%error, "the audit log is not rotated, and grows; let this user write its folder");
+        };
         let show = |prefixes: &[Vec<u8>]| list(prefixes.iter().map(|it| escape(it) + "*"));
         info!(
             "audit-log" = settings.output.name(),

@@ -40,6 +40,9 @@ pub(super) struct Output {
     /// The file's size after the last line; `None` before the first.
     bytes: Option<u64>,
     rotator: Option<Rotator>,
+    /// Learns of the first of a series of rotations that fail. The ordinary log cannot use itself.
+    pub(super) on_failed_rotation: fn(io::Error),
+    has_rotation_failed: bool,
     /// `None` until the budget has allowed a line in this file.
     claim: Option<Claim>,
     unfinished: Option<Unfinished>,
@@ -75,6 +78,8 @@ impl Output {
             file,
             bytes: None,
             rotator,
+            on_failed_rotation: drop,
+            has_rotation_failed: false,
             claim: None,
             unfinished: None,
             cut_lines: 0,
@@ -147,7 +152,9 @@ impl Output {
         self.ask_budget(path, line_bytes)?;
         if is_full && self.unfinished.is_none() {
             // If that fails, because of a full disk for instance, the old file stays in use.
-            let _ = self.rotate(path, &own);
+            let error = self.rotate(path, &own).err();
+            let is_known = mem::replace(&mut self.has_rotation_failed, error.is_some());
+            error.filter(|_| !is_known).into_iter().for_each(self.on_failed_rotation);
         }
         Ok(())
     }

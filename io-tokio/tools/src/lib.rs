@@ -95,9 +95,11 @@ pub fn main() -> Option<ExitCode> {
         return Some(code);
     }
     if tcp_gateway::is_called(&text) {
+        set_user_agent("quorate-gateway");
         return Some(tcp_gateway::main(&text));
     }
     if proxy::is_called(&text) {
+        set_user_agent("quorate-grpc-proxy");
         return Some(proxy::main(&text));
     }
     let word = text.first().filter(|_| Called::by(&program) == Called::Quorate)?;

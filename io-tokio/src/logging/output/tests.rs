@@ -2,6 +2,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 
@@ -36,6 +37,17 @@ fn full_file_is_rotated_between_lines_also_behind_a_link() {
     }
     assert_eq!(sizes(dir.path()), [1_000_012, 100_000]);
     assert_eq!(fs::read_link(&link).unwrap(), path);
+}
+
+#[test]
+fn rotation_that_fails_is_reported_once_and_loses_no_line() {
+    static REPORTS: AtomicUsize = AtomicUsize::new(0);
+    let dir = tempfile::tempdir().unwrap();
+    // With a time in it, this name would be too long.
+    let mut output = open(&dir.path().join("x".repeat(250)), Some(1));
+    output.on_failed_rotation = |_| _ = REPORTS.fetch_add(1, Ordering::Relaxed);
+    (0..3).for_each(|_| output.write_line(&line_of(900_000)).unwrap());
+    assert_eq!((sizes(dir.path()), REPORTS.load(Ordering::Relaxed)), (vec![2_700_000], 1));
 }
 
 #[test]
