@@ -281,9 +281,6 @@ impl Replica {
 
     fn handle_peer(&mut self, from: MemberId, message: raftpb::Message) {
         let term = Term(message.term);
-        if self.node.role().leader == Some(from) {
-            self.leadership.silent_ticks = 0;
-        }
         if self.handle_parted_log(from, &message) || self.handle_lost_data_message(from, &message) {
             // Raft does not get this message, but its sender is not silent.
             return self.note_heard(from, term);

@@ -55,6 +55,8 @@ struct Leader {
     heard_at: Time,
     /// Whether it has refused a connection since then.
     has_refused: bool,
+    /// Whether it has stood for election since then, and so has stepped down.
+    has_stood: bool,
 }
 
 #[derive(Debug, Default)]
@@ -122,7 +124,8 @@ impl Failover {
     /// Notes a message of this member's leader.
     pub(crate) fn follow(&mut self, now: Time, member: MemberId, term: Term) {
         self.handle_term(term);
-        self.leader = Some(Leader { member, term, heard_at: now, has_refused: false });
+        let leader = Leader { member, term, heard_at: now, has_refused: false, has_stood: false };
+        self.leader = Some(leader);
         self.suspicion = None;
     }
 
@@ -147,11 +150,17 @@ impl Failover {
         member: MemberId,
         stands: bool,
     ) -> Option<Duration> {
+        if let Some(leader) = self.leader.as_mut().filter(|it| it.member == member) {
+            leader.has_stood |= stands;
+        }
         let former = self.former.take_if(|it| it.member == member);
         let leader = former.or(self.leader.filter(|it| it.member == member))?;
         let silence = now.since(leader.heard_at);
+        if stands || leader.has_stood {
+            return None;
+        }
         // Raft's own timeouts would have replaced such a leader, too.
-        if stands || leader.has_refused || silence >= 2 * self.election_timeout {
+        if leader.has_refused || silence >= 2 * self.election_timeout {
             return None;
         }
         let needed = (2 * silence).min(self.election_timeout);

@@ -20,7 +20,7 @@ impl Replica {
             return suspicion.is_some();
         };
         failover.note_late(now, now.since(self.next_tick));
-        let stands = message.r#type() == MessageType::MsgPreVote;
+        let stands = matches!(message.r#type(), MessageType::MsgPreVote | MessageType::MsgVote);
         if let Some(tolerance) = failover.note_alive(now, from, stands) {
             let note = Note::FalseAlarm { leader: from, tolerance };
             self.outputs.push_back(ReplicaOutput::Note(note));
@@ -53,9 +53,12 @@ impl Replica {
 
     /// Notes that a message of that member and term has been handled.
     pub(super) fn note_heard(&mut self, from: MemberId, term: Term) {
+        let role = self.node.role();
+        if role.leader == Some(from) {
+            self.leadership.silent_ticks = 0;
+        }
         let is_watched = self.may_replace_early(from);
         let Some(failover) = &mut self.failover else { return };
-        let role = self.node.role();
         if (role.leader, role.term) == (Some(from), term) && !role.is_leader && is_watched {
             failover.follow(self.now, from, term);
         } else {
