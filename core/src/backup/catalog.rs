@@ -185,7 +185,24 @@ impl Catalog {
 
     /// The spans after which objects are missing although the cluster has not recorded a gap.
     pub fn before_losses(&self) -> impl Iterator<Item = &Span> {
-        self.spans.windows(2).filter(|pair| !pair[1].follows_gap()).map(|pair| &pair[0])
+        self.gaps().filter(|[_, after]| !after.follows_gap()).map(|[before, _]| before)
+    }
+
+    /// The spans before and after each gap.
+    pub(super) fn gaps(&self) -> impl Iterator<Item = [&Span; 2]> {
+        let spans = self.spans.iter().filter(|span| !self.is_bridged(span));
+        spans.clone().zip(spans.skip(1)).map(<[&Span; 2]>::from)
+    }
+
+    /// Whether a later leader still had the entries of the gap before a span, and has stored them
+    /// with all of that span. Nothing then goes on from the span's end, and nothing is lost.
+    fn is_bridged(&self, span: &Span) -> bool {
+        let end = span.last().position.index;
+        let passes_end =
+            |name: &Name| name.after().is_some_and(|after| after.index < end) && end < name.index();
+        let is_sound = |name: &Name| !self.faults.iter().any(|fault| fault.is_about(name));
+        let mut names = self.objects.iter().map(|object| &object.name);
+        span.follows_gap() && names.any(|name| passes_end(name) && is_sound(name))
     }
 
     /// The span that has the entry at which an object ends.

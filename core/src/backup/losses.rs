@@ -27,10 +27,10 @@ pub(super) fn spans_before<'a>(
     heartbeats: &[Heartbeat],
     own: Option<&Heartbeat>,
 ) -> Vec<&'a Span> {
-    let is_loss = |pair: &&[Span]| {
-        !pair[1].follows_gap() || has_loss(catalog, heartbeats, own, &between(pair))
+    let is_loss = |pair: &[&Span; 2]| {
+        !pair[1].follows_gap() || has_loss(catalog, heartbeats, own, &between(*pair))
     };
-    catalog.spans.windows(2).filter(is_loss).map(|pair| &pair[0]).collect()
+    catalog.gaps().filter(is_loss).map(|[before, _]| before).collect()
 }
 
 /// Counts the losses for a survey, which reads only the heartbeats around gaps.
@@ -42,7 +42,7 @@ pub(super) fn count(
 ) -> usize {
     let names: Vec<_> =
         listed.iter().map(|(name, _)| *name).filter(|name| !name.is_probe()).collect();
-    let gaps: Vec<_> = catalog.spans.windows(2).map(between).collect();
+    let gaps: Vec<_> = catalog.gaps().map(between).collect();
     let is_near_gap = |at: &usize| {
         let end = names.get(at + 1).map_or(u64::MAX, |next| next.index);
         gaps.iter().any(|gap| names[*at].index <= gap.end && gap.start <= end)
@@ -56,8 +56,8 @@ pub(super) fn count(
 }
 
 /// The entries between two spans. Each range here leads from one entry's state to another's.
-fn between(pair: &[Span]) -> Range<u64> {
-    pair[0].last().position.index..pair[1].first().position.index
+fn between([before, after]: [&Span; 2]) -> Range<u64> {
+    before.last().position.index..after.first().position.index
 }
 
 fn has_loss(

@@ -100,7 +100,9 @@ pub(super) fn describe(contents: &Contents, catalog: &Catalog) -> String {
     let before_losses = contents.before_losses(catalog);
     let mut before: Option<&Span> = None;
     for span in &catalog.spans {
-        if let Some(before) = before.replace(span) {
+        // A span that closes a gap begins before the one behind that gap.
+        let is_apart = |before: &&Span| before.last().position.index <= span.first().position.index;
+        if let Some(before) = before.replace(span).filter(is_apart) {
             let is_lost = before_losses.contains(&before);
             let why = if is_lost { "lost are" } else { "the cluster could not back up" };
             let (from, until) = (before.last().revision, span.first().revision);
