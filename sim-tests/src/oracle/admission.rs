@@ -58,6 +58,8 @@ struct Running {
     open: BTreeMap<u64, Call>,
     /// The limit for which each call waits, and its sender's user and address.
     waiting: BTreeMap<u64, (String, String, Ipv4Addr)>,
+    /// The calls that have waited, each with its limit, in the order in which they came to it.
+    queued: Vec<(u64, String)>,
     granted: Vec<(i64, Call)>,
 }
 
@@ -107,6 +109,7 @@ impl Admissions {
             ShellObservation::AdmissionEnded { member, number, granted } => {
                 let running = self.members.entry(member).or_default();
                 running.waiting.remove(&number);
+                running.queued.retain(|(other, _)| *other != number);
                 running.granted.extend(granted.zip(running.open.remove(&number)));
             }
             _ => {}
@@ -177,10 +180,12 @@ impl Running {
         if is_refused && call.kind == Kind::ResumedWatch {
             return unfair("has room for this watch that resumes");
         }
-        // Clients take turns, and the calls of one client keep their order.
+        // Clients take turns. The calls of one client keep the order in which they came to the
+        // limit, which differs from that of their arrival if one has waited for another limit.
+        let place = |number| self.place_in_queue(number, name).unwrap_or(usize::MAX);
         let may_be_ahead = self.waiting.iter().any(|(number, (limit, user, address))| {
             let is_other_client = (user.as_str(), *address) != (seen.user, seen.address);
-            limit == name && (*number < seen.number || is_other_client)
+            limit == name && (place(*number) < place(seen.number) || is_other_client)
         });
         if may_be_ahead {
             return Ok(());
@@ -196,6 +201,10 @@ impl Running {
         Ok(())
     }
 
+    fn place_in_queue(&self, number: u64, limit: &str) -> Option<usize> {
+        self.queued.iter().position(|it| it.0 == number && it.1 == limit)
+    }
+
     fn follow_decision(
         &mut self,
         seen: &Admission<'_>,
@@ -205,6 +214,9 @@ impl Running {
         self.waiting.remove(&seen.number);
         if let Some(limit) = seen.waits_for {
             self.waiting.insert(seen.number, (limit.into(), seen.user.into(), seen.address));
+            if self.place_in_queue(seen.number, limit).is_none() {
+                self.queued.push((seen.number, limit.into()));
+            }
         }
         if seen.refused_by.or(seen.waits_for).is_some() {
             return Ok(());

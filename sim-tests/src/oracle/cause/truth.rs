@@ -12,6 +12,7 @@ use std::sync::Arc;
 use quorate_core::Role;
 use quorate_core::ids::{LogIndex, MemberId, Term};
 use quorate_core::input::Memory;
+use quorate_core::limits::APPLY_GAP_MAX;
 use quorate_core::member::{ApplyRules, Config, Facts, Note, Roster, StateInput, ToState};
 use quorate_core::tight_limits::TightLimit;
 use quorate_core::time::{Duration, Time};
@@ -187,7 +188,10 @@ impl Truth {
             }
             Observation::RowsLost { member } => self.set(now, *member, Cause::MissingData, true),
             Observation::Role { member, role } => self.follow_role(now, *member, *role),
-            Observation::CommitIndex { member, index } => self.member(*member).committed = *index,
+            Observation::CommitIndex { member, index } => {
+                self.member(*member).committed = *index;
+                self.follow_apply_gap(now, *member);
+            }
             Observation::ConfState { member, conf_state, .. } => {
                 let voters = conf_state.voters.iter().copied().map(MemberId);
                 self.member(*member).voters = voters.collect();
@@ -375,6 +379,12 @@ impl Truth {
         }
     }
 
+    fn follow_apply_gap(&mut self, now: Time, id: MemberId) {
+        let Member { committed, applied, .. } = *self.member(id);
+        let gap = committed.get().saturating_sub(applied.get());
+        self.set(now, id, Cause::FarBehind, gap > APPLY_GAP_MAX);
+    }
+
     /// Other oracles compare these facts with the log.
     fn follow_facts(&mut self, now: Time, facts: &Facts) {
         let has_alarm = |kind| facts.alarms.iter().any(|alarm| alarm.alarm() == kind);
@@ -400,6 +410,7 @@ impl Truth {
         for (cause, holds) in conditions {
             self.set(now, facts.member, cause, holds);
         }
+        self.follow_apply_gap(now, facts.member);
         if facts.watchers == 0 {
             self.set(now, facts.member, Cause::NoWatchers, true);
         }
