@@ -79,11 +79,12 @@ impl Findings<'_> {
         if self.answer_of(member).is_some() {
             return false;
         }
-        if member.peer_ur_ls.is_empty() {
-            return true;
-        }
-        let mut machines = self.contacts.at(&member.peer_ur_ls);
-        machines.any(|machine| !machine.is_open && !self.source.is_continued_by(member, machine))
+        let is_taken = |url| {
+            let mut machines = self.contacts.at(core::slice::from_ref(url));
+            machines.any(|it| !it.is_open && !self.source.is_continued_by(member, it))
+        };
+        // The member may still be at a URL that is only silent.
+        member.peer_ur_ls.iter().all(is_taken)
     }
 
     /// Whether the voters cannot elect a leader without so many of them.
