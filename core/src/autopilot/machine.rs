@@ -5,9 +5,11 @@
 //! | leads | all members, the listed addresses, and who has asked it | take the steps of `plan` |
 //! | has no leader | the listed addresses, and all members | find members that have moved |
 //! | is not at its URL in the membership | the same | find its original, or be followed |
-//! | follows | nobody | |
+//! | follows | its leader, if that names a new URL | confirm that URL |
 //!
 //! A listed machine that a leader asks founds no cluster, and one of another cluster is noticed.
+
+mod removal;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -21,12 +23,13 @@ use quorate_proto::etcdserverpb::{Member, QuorateClusterMember, QuorateClusterSt
 use super::contacts::{Contacts, peer_urls};
 use super::health::Health;
 use super::leaderless::Findings;
+use super::overview::Overview;
 use super::plan::{Action, Plan};
 use super::profile::Defect;
 use super::retirement::Requests;
+use super::size::has_size;
 use super::{
-    Force, FormerCluster, Input, LOG_INTERVAL, Output, Profile, Reply, Settings, VOTERS_MAX,
-    copies, status,
+    Force, Input, LOG_INTERVAL, Output, Profile, Reply, Settings, VOTERS_MAX, copies, status,
 };
 use crate::address_book::{GREETINGS_MAX, bounded};
 use crate::evidence::LogState;
@@ -41,6 +44,8 @@ use crate::time::{Duration, Time, Wake};
 const TICKS: u32 = 5;
 /// Shortest time for which a question of another machine, or a client's request, stays in force.
 const FRESH_MIN: Duration = Duration::from_secs(5);
+/// Longest time after an operator's last question for which its answers are shown again.
+const OVERVIEW_AGE_MAX: Duration = Duration::from_millis(1_500);
 /// Shortest time that the clients of a leaving member get for their last calls.
 const LAST_CALLS_MIN: Duration = Duration::from_secs(1);
 
@@ -61,7 +66,10 @@ pub struct Autopilot {
     contacts: Contacts,
     /// The URLs of machines that have asked this leader, each with its name and last question.
     callers: BTreeMap<String, (String, Time)>,
+    /// The URL that the leader has named last, if the membership has another one.
+    new_leader_url: Option<String>,
     health: BTreeMap<u64, Health>,
+    overview: Overview,
     /// The spares that stay although they are silent.
     kept_spares: Vec<MemberId>,
     /// The reason why this member votes for none of the others, if it has one.
@@ -105,7 +113,9 @@ impl Autopilot {
             is_removal_agreed: None,
             contacts: Contacts::default(),
             callers: BTreeMap::new(),
+            new_leader_url: None,
             health: BTreeMap::new(),
+            overview: Overview::default(),
             kept_spares: Vec::new(),
             missing_writes: None,
             log: None,
@@ -156,12 +166,13 @@ impl Autopilot {
         if role != before {
             self.status = None;
             self.resize = None;
+            self.new_leader_url = None;
             if role.is_leader || before.is_leader {
                 self.forget_answers();
             }
         }
         self.founders.take_if(|last| role.leader.is_some() || facts.committed > *last);
-        self.resize.take_if(|(voters, _)| *voters == facts.roster.voters);
+        self.resize.take_if(|(voters, _)| has_size(&facts, *voters));
         self.retirements.drop_fulfilled(&facts.roster);
         self.log.iter_mut().for_each(|log| facts.update(log));
         self.facts = facts;
@@ -178,6 +189,9 @@ impl Autopilot {
             self.note_caller(now, asker);
         } else if role.leader == Some(from) && !is_other {
             self.status = asker.status.clone().map(|status| (status, now));
+            let named = bounded(core::slice::from_ref(&asker.url)).next();
+            self.new_leader_url =
+                named.filter(|url| !self.urls_of(from.get()).contains(url)).cloned();
         } else if role.leader.is_none() && asker.is_peer(&self.facts) {
             // It may have joined after this member's last entry, so a recovery must compare it.
             self.ask_back(now, asker);
@@ -203,16 +217,26 @@ impl Autopilot {
         } else {
             "changes nothing without --join"
         };
-        let exposure = status::exposure(facts, [own].into_iter());
-        status::of(facts, format!("{next}{exposure}"), |_| "unknown".into())
+        let peers = contacts.profiles().filter(|it| it.is_peer(facts) && it.member != own.member);
+        let answers: Vec<&Profile> = [own].into_iter().chain(peers).collect();
+        let exposure = status::exposure(facts, answers.iter().copied());
+        let condition = |member: &Member| match self.is_on() {
+            true => "unknown".into(),
+            false => self.overview.condition(facts, own, contacts, member),
+        };
+        let mut status = status::of(facts, format!("{next}{exposure}"), condition);
+        status::note_ports(&mut status, facts, answers.into_iter());
+        status
     }
 
-    /// Lets a member without `--join` and without a leader ask the others, for a later status.
+    /// Lets a member without `--join` ask the others, for a later status.
     pub(crate) fn look_around(&mut self, now: Time) {
-        if self.is_on() || self.facts.role.leader.is_some() {
+        if self.is_on() {
             return;
         }
-        if now.since(core::mem::replace(&mut self.looked_at, now)) > self.freshness() {
+        let is_led = self.facts.role.leader.is_some();
+        let pause_max = if is_led { OVERVIEW_AGE_MAX } else { self.freshness() };
+        if now.since(core::mem::replace(&mut self.looked_at, now)) > pause_max {
             self.contacts.forget();
         }
         for url in self.contacts.poll(now, self.settings.election_timeout, &self.targets()) {
@@ -264,31 +288,6 @@ impl Autopilot {
         Ok(())
     }
 
-    /// Decides whether a member that was removed sets its data aside, and joins again.
-    ///
-    /// # Errors
-    /// Says why it must stop instead. A recovery removes voters without their consent, and these
-    /// may have acknowledged writes that the recovered member lacks.
-    pub fn leave(&self) -> Result<FormerCluster, String> {
-        let facts = &*self.facts;
-        let mut served = facts.voters().filter(|voter| !voter.client_ur_ls.is_empty());
-        if self.is_removal_agreed == Some(true)
-            || served.all(|voter| voter.id != facts.member.get())
-        {
-            return Ok(FormerCluster::of(facts));
-        }
-        Err("a member says that this one was removed, but that member may have been recovered, and \
-             lack writes that this one has. If the recovered data counts, move this data directory \
-             away and start again. If not, do that on the recovered member, and start this one"
-            .into())
-    }
-
-    /// Whether a recovered member has removed this one. Then it must not start again: with other
-    /// such voters it would serve old data, whenever the recovered member is away.
-    pub fn is_removed_by_recovery(&self) -> bool {
-        self.is_removal_agreed == Some(false)
-    }
-
     fn note_caller(&mut self, now: Time, asker: &Profile) {
         if asker.is_peer(&self.facts) {
             // The asker has the same status, and tells its client of a refusal.
@@ -304,8 +303,9 @@ impl Autopilot {
     }
 
     fn ask_back(&mut self, now: Time, asker: &Profile) {
-        // A listed member is asked anyway.
-        if asker.is_open && self.urls_of(asker.member).contains(&asker.url) {
+        // A listed member is asked anyway, and this one may get its own question.
+        let is_own = asker.member == self.facts.member.get() && asker.url == self.settings.url;
+        if asker.is_open && (is_own || self.urls_of(asker.member).contains(&asker.url)) {
             return;
         }
         for url in bounded(core::slice::from_ref(&asker.url)) {
@@ -355,8 +355,16 @@ impl Autopilot {
             timeline: facts.timeline,
             log: self.log,
             addresses: self.settings.addresses.clone(),
+            reached_leader_at: self.find_leader_at_new_url().cloned().unwrap_or_default(),
+            urls_without_tls: self.settings.urls_without_tls.clone(),
             ..Profile::default()
         }
+    }
+
+    fn find_leader_at_new_url(&self) -> Option<&String> {
+        let (url, leader) = (self.new_leader_url.as_ref()?, self.facts.role.leader?);
+        let mut found = self.contacts.at(core::slice::from_ref(url));
+        found.any(|machine| machine.is_member(&self.facts, leader.get())).then_some(url)
     }
 
     /// A member's URLs in the membership.
@@ -373,10 +381,13 @@ impl Autopilot {
         let looks_around = is_lost || facts.role.is_leader;
         let has_request = self.resize.is_some() || !self.retirements.is_empty();
         if !looks_around && !has_request {
-            return Vec::new();
+            return Vec::from_iter(self.new_leader_url.clone());
         }
         let mut urls: Vec<String> = peer_urls(&facts.members).collect();
-        urls.extend(self.callers.keys().cloned());
+        urls.extend(self.callers.keys().chain(&self.new_leader_url).cloned());
+        if facts.role.is_leader && self.is_on() {
+            urls.push(settings.url.clone());
+        }
         if looks_around {
             urls.extend_from_slice(&settings.addresses);
         }
@@ -535,12 +546,12 @@ impl Machine for Autopilot {
     type Output = Output;
 
     fn handle(&mut self, now: Time, input: Input) {
-        if let Input::Answered { url, replies } = input
-            && let Some(asked_at) = self.contacts.handle_replies(&url, replies)
-            && self.is_on()
-        {
-            self.handle_answers(now, asked_at, &url);
+        let Input::Answered { url, replies } = input else { return };
+        let Some(asked_at) = self.contacts.handle_replies(&url, replies) else { return };
+        if self.is_on() {
+            return self.handle_answers(now, asked_at, &url);
         }
+        self.overview.note_answers(&self.facts, self.contacts.at(core::slice::from_ref(&url)));
     }
 
     fn handle_timeout(&mut self, now: Time) {

@@ -14,6 +14,7 @@
 //! - A cluster is founded or restored only if every listed address answers, and none has data.
 //! - A voter is removed only for a spare that is ready, or because fewer voters are wanted.
 //! - After each step, the voters that keep up with the leader are a quorum.
+//! - A member gets a new URL only after it was reached there.
 //! - Only members in the [`Roster`](crate::member::Roster) are changed.
 
 mod contacts;
@@ -23,11 +24,13 @@ mod health;
 mod join;
 mod leaderless;
 mod machine;
+mod overview;
 mod plan;
 mod profile;
 mod reason;
 mod restoration;
 mod retirement;
+mod size;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -44,6 +47,8 @@ use leaderless::Force;
 pub use leaderless::Force;
 pub use machine::Autopilot;
 pub use profile::{Profile, Reply};
+#[cfg(feature = "internal")]
+pub use size::{has_size, voters_wanted};
 #[cfg(feature = "internal")]
 pub(crate) use status::before_start;
 
@@ -80,6 +85,10 @@ pub struct Settings {
     pub restore: String,
     /// Whether its client port has TLS, and yet serves clients without a certificate.
     pub is_open_to_all: bool,
+    /// The URLs without TLS at which it listens beyond loopback.
+    pub urls_without_tls: Vec<String>,
+    /// Whether it has `--initial-cluster`, as the machines of tools that manage members do.
+    pub has_initial_cluster: bool,
 }
 
 /// Inputs of [`Join`] and [`Autopilot`]. Questions of others go to their method `answer`.

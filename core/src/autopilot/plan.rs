@@ -3,7 +3,7 @@
 //! 1. Nothing happens while a member runs etcd or an older release, or one in the roster runs
 //!    without `--join`.
 //! 2. The roster is created, or gets the size or the retirement that a client wants.
-//! 3. A member that has moved gets its new URL.
+//! 3. A member that has moved gets its new URL, once it was reached there.
 //! 4. A retired member that is not needed any more leaves.
 //! 5. A dead voter is removed for a spare, a spare is promoted, or a surplus voter is removed. A
 //!    voter that answers and cannot work counts as dead.
@@ -20,6 +20,7 @@ use super::contacts::Contacts;
 use super::founders::{are_founders, natural_order};
 use super::health::Health;
 use super::reason::{Death, Pause, Reason};
+use super::size::{has_size, voters_wanted};
 use super::{Profile, Settings};
 use crate::ids::MemberId;
 use crate::member::{ApplyRules, Facts, Roster};
@@ -109,8 +110,14 @@ impl Plan<'_> {
             let ids = self.facts.voters().map(|voter| voter.id);
             return Some((self.set_roster(voters, ids), Reason::FirstRoster { voters }));
         }
-        let voters = self.resize.filter(|voters| *voters != roster.voters)?;
-        Some((self.set_roster(voters, []), Reason::Resize { voters }))
+        let voters = self.resize.filter(|voters| !has_size(self.facts, *voters))?;
+        Some((self.set_size(voters), Reason::Resize { voters }))
+    }
+
+    fn set_size(&self, voters: u32) -> Action {
+        let by_hand = self.facts.voters().filter(|voter| !self.is_managed(voter));
+        let counted = by_hand.map(|voter| voter.id).collect();
+        Action::SetRoster(Roster { voters, counted, ..self.next_roster() })
     }
 
     fn set_roster(&self, voters: u32, added: impl IntoIterator<Item = u64>) -> Action {
@@ -141,7 +148,9 @@ impl Plan<'_> {
     }
 
     fn follow_move<'a>(&'a self, member: &'a Member) -> Option<Planned<'a>> {
-        let machines = self.contacts.reachable().chain([self.own]);
+        let own = self.is_leader_reached().then_some(self.own);
+        let others = self.contacts.reachable().filter(|machine| machine.url != self.own.url);
+        let machines = others.chain(own);
         let places = machines.filter(|machine| machine.is_member(self.facts, member.id));
         // If two processes have one ID, the unlisted process stops by itself.
         let is_listed = |place: &Profile| member.peer_ur_ls.contains(&place.url);
@@ -156,6 +165,23 @@ impl Plan<'_> {
         Some((set_urls(member, vec![url.clone()]), Reason::Moved { member, url }))
     }
 
+    /// Whether this leader is known to be at the URL that it names. An outdated flag would
+    /// otherwise send all members to an address at which nobody listens.
+    pub(super) fn is_leader_reached(&self) -> bool {
+        let own = self.own;
+        if own.is_at_listed_url() {
+            return true;
+        }
+        let mut peers = self.answers().filter(|answer| answer.member != own.member).peekable();
+        if peers.peek().is_some() || own.count_voters() > 1 {
+            return peers
+                .any(|peer| peer.leader == own.member && peer.reached_leader_at == own.url);
+        }
+        // The only voter has nobody to ask but itself.
+        let mut found = self.contacts.at(core::slice::from_ref(&own.url));
+        found.any(|machine| machine.is_member(self.facts, own.member))
+    }
+
     /// No two members may have the same URL. The member stays, since it may have moved.
     fn release_url<'a>(&self, holder: &'a Member, url: &'a str) -> Option<Planned<'a>> {
         if !self.is_managed(holder) {
@@ -165,14 +191,22 @@ impl Plan<'_> {
     }
 
     fn keep_size(&self) -> Option<Planned<'_>> {
-        let (voters, wanted) = (self.own.count_voters(), self.facts.roster.voters());
+        let (voters, wanted) = (self.own.count_voters(), voters_wanted(self.facts));
         let (change, reason) = if voters > wanted {
             let voter = self.choose_surplus()?;
             (removal(voter), Reason::Surplus { voter, voters, wanted })
         } else {
             self.replace_or_promote(wanted - voters)?
         };
-        self.is_safe(&change).then_some((Action::Change(change), reason))
+        if !self.is_safe(&change) {
+            return None;
+        }
+        // The wanted size would follow the change, and so undo it or shrink the cluster.
+        if !has_size(self.facts, wanted as u32) {
+            let voters = wanted as u32;
+            return Some((self.set_size(voters), Reason::GrownByHand { voters }));
+        }
+        Some((Action::Change(change), reason))
     }
 
     /// Whether the voters that keep up are a quorum after this change.

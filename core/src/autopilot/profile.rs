@@ -146,6 +146,12 @@ pub struct Profile {
     /// Its log. Earlier releases tell only `applied`.
     #[prost(message, optional, tag = "27")]
     pub(super) log: Option<LogState>,
+    /// The URL at which it has reached its leader, if the membership has another one.
+    #[prost(string, tag = "28")]
+    pub(super) reached_leader_at: String,
+    /// See [`Settings::urls_without_tls`](super::Settings::urls_without_tls).
+    #[prost(string, repeated, tag = "29")]
+    pub(super) urls_without_tls: Vec<String>,
 }
 
 /// The outcome of a question at one address.

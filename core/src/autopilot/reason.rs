@@ -12,6 +12,7 @@ pub(super) enum Reason<'a> {
     NewerRoster,
     FirstRoster { voters: u32 },
     Resize { voters: u32 },
+    GrownByHand { voters: u32 },
     Retirement { name: &'a str },
     Readmission { name: &'a str },
     Moved { member: &'a Member, url: &'a str },
@@ -56,6 +57,9 @@ impl fmt::Display for Reason<'_> {
             }
             Self::Resize { voters } => {
                 write!(f, "keeps {voters} voters from now on: a client asked for it")
+            }
+            Self::GrownByHand { voters } => {
+                write!(f, "keeps {voters} voters from now on, with those that were added by hand")
             }
             Self::Retirement { name } => write!(f, "retires {name}: a client asked for it"),
             Self::Readmission { name } => write!(f, "readmits {name}: a client asked for it"),

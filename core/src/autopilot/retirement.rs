@@ -17,6 +17,7 @@ use quorate_proto::etcdserverpb::Member;
 use super::Profile;
 use super::plan::{Action, Plan, Planned, removal};
 use super::reason::Reason;
+use super::size::voters_wanted;
 use crate::ids::MemberId;
 use crate::member::{Facts, Roster};
 use crate::time::{Duration, Time};
@@ -125,7 +126,7 @@ impl Plan<'_> {
         if let Some(leaving) = self.leaving() {
             return self.remove_leaving(leaving);
         }
-        let has_surplus = self.own.count_voters() > self.facts.roster.voters();
+        let has_surplus = self.own.count_voters() > voters_wanted(self.facts);
         let mut unneeded = self.managed().filter(|member| member.is_learner || has_surplus);
         let retired =
             unneeded.find(|member| self.is_retired(member) && self.is_safe(&removal(member)))?;

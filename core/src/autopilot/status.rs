@@ -12,7 +12,9 @@ use super::leaderless::{Advice, Findings};
 use super::plan::{Plan, SPARES_MAX};
 use super::profile::Defect;
 use super::reason::Reason;
+use super::size::voters_wanted;
 use super::{Profile, Reply};
+use crate::address_book::bounded;
 use crate::ids::{ClusterId, MemberId};
 use crate::member::Facts;
 
@@ -48,7 +50,7 @@ pub(super) fn of(
     members.sort_by_key(|member| natural_order(&member.name));
     let mut status = QuorateClusterStatus::default();
     status.voters = facts.voters().count() as u32;
-    status.voters_wanted = facts.roster.voters;
+    status.voters_wanted = voters_wanted(facts) as u32;
     status.next = next;
     status.members = members.into_iter().map(describe).collect();
     status.retired.clone_from(&facts.roster.retired);
@@ -76,6 +78,7 @@ pub(super) fn without_leader(
     };
     let mut status = of(facts, next, |member| findings.condition(member));
     findings.complete(&mut status);
+    note_ports(&mut status, facts, findings.contacts.profiles().chain([findings.own]));
     status.leaderless_name.clone_from(&findings.own.name);
     status.leaderless_id = findings.own.member;
     status
@@ -130,6 +133,20 @@ pub(super) fn exposure<'a>(facts: &Facts, machines: impl Iterator<Item = &'a Pro
     )
 }
 
+/// Adds to each member's row the ports without TLS that it has named.
+pub(super) fn note_ports<'a>(
+    status: &mut QuorateClusterStatus,
+    facts: &Facts,
+    answers: impl Iterator<Item = &'a Profile>,
+) {
+    for answer in answers.filter(|answer| answer.is_peer(facts)) {
+        let Some(row) = status.members.iter_mut().find(|row| row.id == answer.member) else {
+            continue;
+        };
+        row.urls_without_tls = bounded(&answer.urls_without_tls).cloned().collect();
+    }
+}
+
 /// A machine that has once run alone has a cluster of its own, whatever `--join` says later.
 fn other_cluster(facts: &Facts, contacts: &Contacts) -> Option<String> {
     let other = contacts.profiles().find(|other| other.is_open && !other.is_peer(facts))?;
@@ -160,6 +177,7 @@ impl Plan<'_> {
         let next = concern.as_deref().unwrap_or("has nothing to do");
         let next = format!("{next}{}", exposure(self.facts, self.answers()));
         let mut status = of(self.facts, next, |member| self.condition(member));
+        note_ports(&mut status, self.facts, self.answers());
         status.is_active = self.pause().is_none();
         status.is_settled = concern.is_none();
         status.has_other_cluster = other_cluster(self.facts, self.contacts).is_some();
@@ -193,6 +211,7 @@ impl Plan<'_> {
             .or_else(|| callers.find_map(|(url, name)| self.why_unreachable(url, name)))
             .or_else(|| self.newcomers().next().map(|newcomer| self.why_not_added(newcomer)))
             .or_else(|| self.wait())
+            .or_else(|| self.why_leader_not_followed())
             .or_else(|| self.warning())
     }
 
@@ -241,6 +260,16 @@ impl Plan<'_> {
         ))
     }
 
+    fn why_leader_not_followed(&self) -> Option<String> {
+        let Profile { name, url, .. } = self.own;
+        (!self.is_leader_reached()).then(|| {
+            format!(
+                "follows {name} to {url} once a member has reached it there. If that lasts, open \
+                 that port, or correct its --initial-advertise-peer-urls"
+            )
+        })
+    }
+
     fn why_not_added(&self, newcomer: &Profile) -> String {
         let Profile { name, url, .. } = newcomer;
         let Some(holder) = self.own.member_at(url) else {
@@ -267,7 +296,7 @@ impl Plan<'_> {
             let leaving = label(leaving);
             return Some(format!("removes {leaving} after its last calls, if a quorum keeps up"));
         }
-        let (voters, wanted) = (self.own.count_voters(), self.facts.roster.voters());
+        let (voters, wanted) = (self.own.count_voters(), voters_wanted(self.facts));
         if voters > wanted {
             return Some("removes a voter once the others have kept up for a while".into());
         }

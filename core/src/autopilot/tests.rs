@@ -204,6 +204,76 @@ fn member_says_what_it_finds_at_each_address() {
     }
 }
 
+/// The roster or the change of the first step of a leader at `url`, whose members 2 and up answer
+/// at `b`, `c` and so on. Its roster has the members 1 to 3, and their number as its size.
+fn first_step(url: &str, voters: u8, resize: Option<u32>, reached: &str) -> Option<String> {
+    let (cluster, member) = (ClusterId(1), MemberId(1));
+    let opened = Opened { cluster, member, ..Opened::default() };
+    let settings = Settings { replace_after: Duration::from_secs(300), ..settings(url, "a b c") };
+    let mut leader = Autopilot::new(settings, &opened, Time::ZERO);
+    let url_of = |id: u8| char::from(b'a' + id - 1).to_string();
+    let listed =
+        |id| pb::Member { id: u64::from(id), peer_ur_ls: vec![url_of(id)], ..<_>::default() };
+    leader.observe(Arc::new(Facts {
+        cluster,
+        member,
+        role: Role { term: Term(2), leader: Some(member), is_leader: true },
+        members: (1..=voters).map(listed).collect(),
+        roster: Arc::new(Roster {
+            version: 1,
+            voters: 3,
+            members: vec![1, 2, 3],
+            ..<_>::default()
+        }),
+        is_published: true,
+        ..Facts::default()
+    }));
+    for now in (0..20).map(|second| Time(second * 1_000_000_000)) {
+        resize.into_iter().for_each(|voters| _ = leader.resize(now, voters));
+        leader.handle_timeout(now);
+        while let Some(output) = leader.poll_output() {
+            match output {
+                Output::Ask { url, .. } => {
+                    let found = (2..=voters).find(|id| url_of(*id) == url).map(|id| Profile {
+                        member: id.into(),
+                        url: url.clone(),
+                        leader: 1,
+                        has_join: true,
+                        reached_leader_at: reached.into(),
+                        ..running(1)
+                    });
+                    let reply = found
+                        .map_or(Reply::Failed("refused".into()), |it| Reply::Profile(it.into()));
+                    leader.handle(now, Input::Answered { url, replies: vec![reply] });
+                }
+                Output::Step(step) => {
+                    let roster =
+                        step.roster.map(|it| format!("{} with {:?}", it.voters, it.counted));
+                    return roster.or(step.change.map(|it| format!("{:?}", it.r#type())));
+                }
+                _ => {}
+            }
+        }
+    }
+    None
+}
+
+#[test]
+fn voters_that_were_added_by_hand_displace_no_other_until_the_size_is_set() {
+    assert_eq!(first_step("a", 4, None, ""), None);
+    assert_eq!(first_step("a", 5, None, ""), None);
+    assert_eq!(first_step("a", 5, Some(3), "").unwrap(), "3 with [4, 5]");
+    assert_eq!(first_step("a", 5, Some(5), "").unwrap(), "5 with [4, 5]");
+}
+
+#[test]
+fn leader_gets_a_new_url_only_after_a_member_has_reached_it_there() {
+    assert_eq!(first_step("z", 3, None, ""), None);
+    assert_eq!(first_step("z", 3, None, "y"), None);
+    assert_eq!(first_step("z", 1, None, ""), None);
+    assert_eq!(first_step("z", 3, None, "z").unwrap(), "ConfChangeUpdateNode");
+}
+
 #[test]
 fn member_that_pauses_the_cluster_does_so_until_it_is_dead() {
     let without_join = Reply::Profile(Profile { member: 2, ..running(1) }.into());

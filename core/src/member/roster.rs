@@ -27,6 +27,9 @@ pub struct Roster {
     /// The retired member that sends its clients away, because it is removed next; 0 for none.
     #[prost(fixed64, tag = "5")]
     pub(crate) leaving: u64,
+    /// The voters that were added by hand before `voters` was set, so that it includes them.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub(crate) counted: Vec<u64>,
 }
 
 impl Roster {

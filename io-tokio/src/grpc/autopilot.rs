@@ -73,7 +73,8 @@ impl ServiceContext {
         loop {
             let (asked, current) =
                 self.with_autopilot(|it, now| (it.resize(now, voters), it.status(now)))?;
-            let is_set = self.core.with_facts(|facts| facts.roster.voters() == voters as usize);
+            let is_set =
+                self.core.with_facts(|facts| quorate_core::autopilot::has_size(facts, voters));
             if asked.is_ok() && is_set && current.voters_wanted == voters {
                 return Ok(Response::new(current));
             }

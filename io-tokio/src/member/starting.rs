@@ -6,10 +6,10 @@ use quorate_core::config::Peer;
 use quorate_core::error::StorageFault;
 use quorate_core::member::{Config, State};
 use quorate_core::recovery::Revisions;
-use quorate_core::schema::is_adopted;
+use quorate_core::schema::{is_adopted, meta};
 use quorate_core::start::directory::{self, Contents, Refusal, Step};
 use quorate_core::start::{BlankLog, Decision};
-use quorate_core::storage::LogContents;
+use quorate_core::storage::{LogContents, Table};
 use tracing::info;
 
 use super::{Opening, configure, force_alone, is_blank, load_log, open_disk};
@@ -19,6 +19,7 @@ use crate::cli::settings::Settings;
 use crate::clock::Clock;
 use crate::disk::other_history::OtherHistory;
 use crate::disk::recovery::Recovered;
+use crate::disk::without_join::WithoutJoin;
 use crate::disk::{DataDir, MemberIdentity, faults, recovery, wal};
 use crate::recording::Recorder;
 use crate::transport::peers::SharedLife;
@@ -103,6 +104,10 @@ impl Starting<'_> {
         let opened = open_disk(settings, dir, &log_settings, &config, clock.now());
         let (mut found, state, recorder) = opened.map_err(fault)?;
         config.newcomers_need_snapshot = is_adopted(found.snapshot.as_ref()).map_err(fault)?;
+        let roster = found.snapshot.get(Table::Meta, meta::ROSTER.as_bytes()).map_err(fault)?;
+        if !settings.has_join() && roster.is_none() {
+            WithoutJoin::within(dir.member()).create().map_err(fault)?;
+        }
         let mut log = load_log(&config, &found).map_err(fault)?;
         if settings.is_forced_alone && !is_blank(&log) {
             let revisions = opening.recovery.unwrap_or(Revisions::RaisedUnlessAlone);

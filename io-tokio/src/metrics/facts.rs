@@ -107,7 +107,8 @@ impl FactGauges {
         self.applied.set(to_gauge_value(facts.applied.get()));
         self.pending.set(to_gauge_value(facts.pending as u64));
         self.voters.set(to_gauge_value(facts.voters().count() as u64));
-        self.voters_wanted.set(to_gauge_value(facts.roster.voters() as u64));
+        self.voters_wanted
+            .set(to_gauge_value(quorate_core::autopilot::voters_wanted(facts) as u64));
         self.disk_low.set(i64::from(facts.is_disk_low));
         self.db_size.set(to_gauge_value(facts.db_size));
         self.db_in_use.set(to_gauge_value(facts.db_size_in_use));

@@ -1,4 +1,4 @@
-//! `quorate ctl cluster`: the status and the size of a cluster that runs with `--join`.
+//! `quorate ctl cluster`: the status of any cluster, and the size of one that runs with `--join`.
 
 mod kubernetes;
 mod optional;
@@ -173,10 +173,17 @@ fn as_text(status: &QuorateClusterStatus) -> String {
         table,
         line("No leader is known. This is the view of", &status.leaderless_name),
         line("Secret:", &status.secret_fingerprints),
+        status.members.iter().filter_map(without_tls).collect(),
         line("Retired:", &status.retired.join(", ")),
         format!("Voters: {}{wanted}. The cluster {}.\n", status.voters, status.next),
     ];
     lines.concat()
+}
+
+fn without_tls(member: &QuorateClusterMember) -> Option<String> {
+    let (name, urls) = (member.name.escape_debug(), member.urls_without_tls.join(" and "));
+    let urls = Some(urls.escape_debug().to_string()).filter(|urls| !urls.is_empty())?;
+    Some(format!("Warning: {name} is open to the network without TLS at {urls}.\n"))
 }
 
 fn as_json(status: &QuorateClusterStatus) -> String {
@@ -188,6 +195,7 @@ fn as_json(status: &QuorateClusterStatus) -> String {
             "role": it.role,
             "isAutomatic": it.is_automatic,
             "condition": it.condition,
+            "urlsWithoutTLS": it.urls_without_tls,
         })
     };
     let all = json!({

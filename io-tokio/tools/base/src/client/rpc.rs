@@ -167,6 +167,7 @@ rpcs! {
     }
 
     Never {
+        "/etcdserverpb.Auth/Authenticate" AuthenticateRequest: AuthenticateResponse;
         "/etcdserverpb.Auth/AuthDisable" AuthDisableRequest: AuthDisableResponse;
         "/etcdserverpb.Auth/AuthEnable" AuthEnableRequest: AuthEnableResponse;
         "/etcdserverpb.Auth/AuthStatus" AuthStatusRequest: AuthStatusResponse;

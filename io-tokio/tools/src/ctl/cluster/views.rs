@@ -67,10 +67,10 @@ pub(super) async fn best(session: &Session) -> Result<QuorateClusterStatus, Fail
     }
 }
 
-/// Whether a machine without a leader still lacks answers of the others.
+/// Whether a machine without a leader or without `--join` still lacks answers of the others.
 fn is_still_asking(status: &QuorateClusterStatus) -> bool {
     let has_unknown = status.members.iter().any(|row| row.condition == "unknown");
-    !status.leaderless_name.is_empty() && has_unknown
+    has_unknown && !status.is_active
 }
 
 fn warn_of_other_secret(own: &str, other: &str) {

@@ -1,0 +1,65 @@
+//! The conditions of the members as one without `--join` sees them. It asks the others only while
+//! an operator asks it, so it has single answers and no history of them.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+
+use quorate_proto::etcdserverpb::Member;
+
+use super::Profile;
+use super::contacts::Contacts;
+use crate::member::Facts;
+
+/// Entries that a member may lack in one answer: under load, some are always on their way.
+const LAG_MAX: u64 = 1_000;
+
+/// The entries that each member lacked when its last answer arrived.
+#[derive(Debug, Default)]
+pub(super) struct Overview(BTreeMap<u64, u64>);
+
+impl Overview {
+    pub(super) fn note_answers<'a>(
+        &mut self,
+        facts: &Facts,
+        answers: impl Iterator<Item = &'a Profile>,
+    ) {
+        for answer in answers.filter(|answer| answer.is_peer(facts)) {
+            self.0.insert(answer.member, facts.committed.get().saturating_sub(answer.applied));
+        }
+        self.0.retain(|id, _| facts.members.iter().any(|member| member.id == *id));
+    }
+
+    pub(super) fn condition(
+        &self,
+        facts: &Facts,
+        own: &Profile,
+        contacts: &Contacts,
+        member: &Member,
+    ) -> String {
+        let mut answers = [own].into_iter().chain(contacts.at(&member.peer_ur_ls));
+        let Some(answer) = answers.find(|answer| answer.is_member(facts, member.id)) else {
+            return describe_absence(contacts, member);
+        };
+        if !answer.defect.is_empty() {
+            return answer.defect.clone();
+        }
+        if !answer.has_leader() {
+            return "hears no leader".into();
+        }
+        match self.0.get(&member.id) {
+            Some(lag) if *lag > LAG_MAX => format!("{lag} entries behind"),
+            _ => "healthy".into(),
+        }
+    }
+}
+
+fn describe_absence(contacts: &Contacts, member: &Member) -> String {
+    if contacts.is_unsupported(&member.peer_ur_ls) {
+        return "runs etcd or an older release".into();
+    }
+    if !contacts.has_tried(&member.peer_ur_ls) {
+        return "unknown".into();
+    }
+    format!("silent: {}", super::status::cause_of_silence(contacts, member))
+}
