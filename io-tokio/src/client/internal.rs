@@ -85,8 +85,12 @@ impl Client {
         if why.contains("has another secret") {
             return PageError::OtherSecret(why);
         }
+        let advice = match url.is_secure {
+            true => "",
+            false => "; if that port has TLS, set --secret-file, or --cacert, --cert and --key",
+        };
         match self.dialer().wire(&Url { is_secure: false, ..url }, b"").await {
-            Ok(_) => PageError::Broken(why),
+            Ok(_) => PageError::Broken(format!("{why}{advice}")),
             Err(_) => PageError::Unreachable(why),
         }
     }

@@ -345,7 +345,7 @@ impl Handshake<'_> {
         let leaf = leaf.map(|leaf| leaf.clone().into_owned());
         // As in etcd, the name counts only if client certificates are required.
         let named = leaf.as_ref().filter(|_| keyring.security().asks_clients);
-        let name = named.and_then(common_name).map(|name| CertifiedName(name.into()));
+        let name = named.map(|leaf| CertifiedName(common_name(leaf).unwrap_or_default().into()));
         // Other members report their own certificates.
         let of_client = leaf.as_ref().filter(|_| !self.policy.is_for_peers());
         let _certificate = of_client.and_then(|leaf| keyring.note_shown(leaf));

@@ -89,7 +89,8 @@ macro_rules! pass_writes {
 use pass_writes;
 
 /// The common name in the client's verified certificate. Every request on such a connection has it
-/// in its extensions, if the server asks for client certificates.
+/// in its extensions, if the server asks for client certificates. It is empty if the certificate
+/// has none: as in etcd, that client is a user without permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertifiedName(pub Arc<str>);
 

@@ -75,7 +75,7 @@ async fn name_of(common_name: &str, asks_clients: bool) -> String {
 #[test]
 async fn call_carries_name_from_client_certificate() {
     assert_eq!(name_of("alice", true).await, "alice");
-    assert_eq!(name_of("", true).await, "nobody");
+    assert_eq!(name_of("", true).await, "");
     // As in etcd, only required certificates identify users; merely trusted ones do not.
     assert_eq!(name_of("alice", false).await, "nobody");
 }
