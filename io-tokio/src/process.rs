@@ -32,7 +32,8 @@ pub fn main() -> ExitCode {
     let called = Called::by(&words.next().unwrap_or_default());
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
     let outcome = cli::parse(&words.collect::<Vec<_>>(), variables);
-    let run = |flags: &cli::Flags, warnings| {
+    let run = |flags: &mut cli::Flags, mut warnings: Vec<String>| {
+        warnings.extend(cli::found_data::complete(flags, called)?);
         let settings = Settings::of(flags, called)?;
         start_log(&settings).map_err(|error| CliError {
             code: 1,
@@ -43,7 +44,7 @@ pub fn main() -> ExitCode {
         Ok(code)
     };
     let result = match outcome {
-        Ok(Outcome::Run { flags, warnings }) => run(&flags, warnings),
+        Ok(Outcome::Run { mut flags, warnings }) => run(&mut flags, warnings),
         Ok(Outcome::Help) => {
             eprintln!("Usage: {} [flags]", if called == Called::Etcd { "etcd" } else { "quorate" });
             Ok(print(&cli::help(called)))

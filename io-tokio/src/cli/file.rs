@@ -13,6 +13,9 @@
 //!
 //! See etcd v3.7.1 `server/embed/config.go` (ConfigFromFile)
 
+use std::path::Path;
+
+use super::outdated::Outdated;
 use super::parse::{CliError, Named};
 use super::written_lists::{Source, WrittenList};
 use super::yaml::{self, Map, Value};
@@ -95,13 +98,16 @@ pub(super) struct Content {
     pub(super) words: Vec<(Named, String)>,
     pub(super) lists: Vec<WrittenList>,
     pub(super) warnings: Vec<String>,
+    pub(super) outdated: Vec<Outdated>,
+    /// The keys that have an effect here, and none in etcd.
+    pub(super) only_ours: Vec<String>,
 }
 
-/// Reads the file at `path`.
-pub(super) fn load(path: &str) -> Result<Content, CliError> {
+/// Reads the file that the settings call `path`, and that is at `place`.
+pub(super) fn load(path: &str, place: &Path) -> Result<Content, CliError> {
     let wrong =
         |why: String| CliError::settings(format!("cannot read --config-file {path}: {why}"));
-    let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
+    let bytes = std::fs::read(place).map_err(|error| wrong(error.to_string()))?;
     parse(&bytes).map_err(wrong)
 }
 
@@ -179,8 +185,13 @@ impl Content {
                 ));
             }
             self.ignore(place);
+            self.outdated
+                .extend(Outdated::find(name, place).map(|it| it.written_by(str::to_owned)));
             return Ok(());
         };
+        if place.eq_ignore_ascii_case(name) && !value.is_null() && is_ignored_by_etcd(name) {
+            self.only_ours.push(place.to_owned());
+        }
         if matches!(flag, Named::Accepted(flag) if !flag.is_key()) {
             self.warnings.push(format!("{place} has no effect in a configuration file: ignored"));
             return Ok(());
@@ -207,6 +218,12 @@ impl Content {
         }
         Ok(())
     }
+}
+
+/// Whether etcd ignores a setting of TLS at the top level of the file.
+fn is_ignored_by_etcd(flag: &str) -> bool {
+    let maps = MAPS.iter().filter(|(name, _)| name.ends_with("-transport-security"));
+    flag.ends_with("-crl-file") || maps.flat_map(|(_, keys)| *keys).any(|(_, it)| *it == flag)
 }
 
 fn nanoseconds(value: &Value) -> Option<String> {

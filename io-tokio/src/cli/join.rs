@@ -49,6 +49,29 @@ pub(super) fn complete(
     Ok((flags, settings))
 }
 
+/// Gives the listeners that are not set the defaults that they have without `--join`. Returns a
+/// warning for each.
+pub(super) fn keep_listeners(flags: &mut Flags) -> Vec<String> {
+    let mut before = Flags { join: String::new(), ..flags.clone() };
+    if !before.secret_file.is_empty() {
+        set_urls(&mut before, true, &("localhost".to_owned(), PEER_PORT));
+    }
+    let mut warnings = Vec::new();
+    for (flag, value, kept) in [
+        ("listen-client-urls", &mut flags.listen_client_urls, before.listen_client_urls),
+        ("listen-peer-urls", &mut flags.listen_peer_urls, before.listen_peer_urls),
+    ] {
+        if flags.given.insert(flag) {
+            warnings.push(format!(
+                "this member has run without --join, so it still listens on {kept}; set --{flag} \
+                 if other machines shall reach that port"
+            ));
+            *value = kept;
+        }
+    }
+    warnings
+}
+
 /// Asks the routing table. No packet is sent.
 fn source(to: IpAddr) -> Option<IpAddr> {
     let any: IpAddr =
@@ -99,6 +122,7 @@ impl Machine<'_> {
         settings.addresses = addresses.iter().map(Url::to_string).collect();
         settings.token.clone_from(&flags.initial_cluster_token);
         settings.replace_after = flags.replace_after;
+        settings.has_initial_cluster = flags.is_given("initial-cluster");
         Ok((flags, settings))
     }
 

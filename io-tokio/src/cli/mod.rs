@@ -34,10 +34,14 @@ mod consensus;
 mod discovery;
 mod features;
 mod file;
+pub(crate) mod found_data;
 mod join;
 mod machine_names;
 mod numbers;
+mod outdated;
 mod parse;
+#[cfg(feature = "internal")]
+mod review;
 mod security;
 pub mod settings;
 mod table;
@@ -51,6 +55,8 @@ pub use numbers::is_misread_as_octal;
 pub use parse::{CliError, Outcome, help, parse};
 pub use security::secure_clients;
 pub use table::{Flag, Flags, Section};
+#[cfg(feature = "internal")]
+pub use {outdated::Outdated, review::Review, review::review};
 
 /// The name the program was called by; it decides the default data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
 
 use super::accepted::{self, ACCEPTED};
+use super::outdated::Outdated;
 use super::table::{Flag, Flags, Section, TABLE, variable};
 use super::written_lists::{self, WrittenList};
 use super::{Called, file, numbers};
+
+const NOT_DEFINED: &str = "flag provided but not defined: -";
 
 /// The result of parsing a command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,44 +54,37 @@ pub fn parse(
     words: &[String],
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> Result<Outcome, CliError> {
-    let mut given = ParsedFlags::default();
-    if given.parse_words(words)? == Stop::Help || given.flags.help {
+    let given = ParsedFlags::of_words(words)?;
+    if !given.refused.is_empty() {
+        let line =
+            |it: &Outdated| format!("{NOT_DEFINED}{}; etcd 3.7 lacks it: {}", it.name, it.advice);
+        return Err(CliError::words(given.refused.iter().map(line).collect::<Vec<_>>().join("\n")));
+    }
+    if given.flags.help {
         return Ok(Outcome::Help);
     }
     if given.flags.version {
         return Ok(Outcome::Version);
     }
-    let environment: BTreeMap<String, String> = environment.into_iter().collect();
-    let named = environment.get(&variable("config-file")).cloned().unwrap_or_default();
-    let path = match given.flags.config_file.as_str() {
-        "" => named,
-        path => path.to_owned(),
-    };
-    let mut lists = std::mem::take(&mut given.lists);
-    lists.extend(WrittenList::in_environment(&environment));
-    if path.is_empty() {
-        given.parse_environment(environment)?;
-    } else {
-        given = ParsedFlags::load(&path)?;
-        lists.append(&mut given.lists);
-    }
+    let mut given = given.completed(environment, &|path| path.into())?;
     let mut warnings = given.check_supported()?;
-    warnings.extend(written_lists::check(&lists, &given.flags)?);
+    warnings.extend(written_lists::check(&given.lists, &given.flags)?);
     Ok(Outcome::Run { flags: Box::new(given.flags), warnings })
-}
-
-#[derive(PartialEq, Eq)]
-enum Stop {
-    End,
-    Help,
 }
 
 /// The flags parsed so far.
 #[derive(Default)]
-struct ParsedFlags {
-    flags: Flags,
+pub(super) struct ParsedFlags {
+    pub(super) flags: Flags,
     /// Values of etcd's flags that have no effect here.
-    accepted: BTreeMap<&'static str, String>,
+    pub(super) accepted: BTreeMap<&'static str, String>,
+    /// Outdated flags, without their dashes.
+    pub(super) refused: Vec<Outdated>,
+    /// Outdated variables and keys of the file.
+    pub(super) ignored: Vec<Outdated>,
+    /// The keys of the file that only etcd ignores.
+    #[cfg_attr(not(feature = "internal"), expect(dead_code, reason = "only `review` reads it"))]
+    pub(super) only_ours: Vec<String>,
     lists: Vec<WrittenList>,
     warnings: Vec<String>,
 }
@@ -157,11 +154,42 @@ impl ParsedFlags {
         Ok(())
     }
 
+    pub(super) fn of_words(words: &[String]) -> Result<Self, CliError> {
+        let mut given = Self::default();
+        given.parse_words(words)?;
+        Ok(given)
+    }
+
+    /// Adds the variables, or replaces all by the configuration file, which is where `locate` says.
+    pub(super) fn completed(
+        mut self,
+        environment: impl IntoIterator<Item = (String, String)>,
+        locate: &dyn Fn(&str) -> PathBuf,
+    ) -> Result<Self, CliError> {
+        let environment: BTreeMap<String, String> = environment.into_iter().collect();
+        let path = match self.flags.config_file.as_str() {
+            "" => environment.get(&variable("config-file")).cloned().unwrap_or_default(),
+            path => path.to_owned(),
+        };
+        self.lists.extend(WrittenList::in_environment(&environment));
+        if path.is_empty() {
+            return self.parse_environment(environment).map(|()| self);
+        }
+        let mut loaded = Self::load(&path, &locate(&path))?;
+        self.lists.append(&mut loaded.lists);
+        Ok(Self { lists: self.lists, refused: self.refused, ..loaded })
+    }
+
     /// Reads a configuration file.
-    fn load(path: &str) -> Result<Self, CliError> {
-        let content = file::load(path)?;
-        let mut given =
-            Self { warnings: content.warnings, lists: content.lists, ..Self::default() };
+    fn load(path: &str, place: &Path) -> Result<Self, CliError> {
+        let content = file::load(path, place)?;
+        let mut given = Self {
+            warnings: content.warnings,
+            lists: content.lists,
+            ignored: content.outdated,
+            only_ours: content.only_ours,
+            ..Self::default()
+        };
         path.clone_into(&mut given.flags.config_file);
         for (flag, word) in content.words {
             given.set(flag, &word).map_err(|expected| {
@@ -175,8 +203,11 @@ impl ParsedFlags {
     }
 
     /// Returns the warnings, or refuses a flag whose value is not supported.
-    fn check_supported(&mut self) -> Result<Vec<String>, CliError> {
+    pub(super) fn check_supported(&mut self) -> Result<Vec<String>, CliError> {
         let mut warnings = std::mem::take(&mut self.warnings);
+        let ignoring =
+            |it: &Outdated| format!("{} is ignored, as in etcd 3.7: {}", it.name, it.advice);
+        warnings.extend(self.ignored.iter().map(ignoring));
         let metrics = &self.flags.metrics;
         if !["basic", "extensive"].contains(&metrics.as_str()) {
             warnings
@@ -190,15 +221,15 @@ impl ParsedFlags {
         Ok(warnings)
     }
 
-    fn parse_words(&mut self, words: &[String]) -> Result<Stop, CliError> {
-        let mut rest = words.iter();
+    fn parse_words(&mut self, words: &[String]) -> Result<(), CliError> {
+        let mut rest = words.iter().peekable();
         while let Some(word) = rest.next() {
             let Some(body) = word.strip_prefix('-').filter(|body| !body.is_empty()) else {
                 return Err(stray(word));
             };
             let body = body.strip_prefix('-').unwrap_or(body);
             if body.is_empty() {
-                return rest.next().map_or(Ok(Stop::End), |word| Err(stray(word)));
+                return rest.next().map_or(Ok(()), |word| Err(stray(word)));
             }
             let (name, value) = match body.split_once('=') {
                 Some((name, value)) => (name, Some(value)),
@@ -209,9 +240,13 @@ impl ParsedFlags {
             }
             let Some(flag) = Named::find(name) else {
                 if name == "h" {
-                    return Ok(Stop::Help);
+                    self.flags.help = true;
+                    return Ok(());
                 }
-                return Err(CliError::words(format!("flag provided but not defined: -{name}")));
+                let unknown = || CliError::words(format!("{NOT_DEFINED}{name}"));
+                self.refused.push(Outdated::find(name, name).ok_or_else(unknown)?);
+                rest.next_if(|next| value.is_none() && !next.starts_with('-'));
+                continue;
             };
             let value = match value {
                 Some(value) => value,
@@ -224,7 +259,7 @@ impl ParsedFlags {
                 CliError::words(what)
             })?;
         }
-        Ok(Stop::End)
+        Ok(())
     }
 }
 
@@ -266,6 +301,9 @@ impl ParsedFlags {
             }
             let Some(&flag) = by_variable.get(&variable) else {
                 self.warnings.push(format!("unrecognized environment variable {variable}"));
+                let flag = variable["ETCD_".len()..].to_lowercase().replace('_', "-");
+                let outdated = Outdated::find(&flag, &variable);
+                self.ignored.extend(outdated.map(|it| it.written_by(super::table::variable)));
                 continue;
             };
             if self.is_given(flag) {

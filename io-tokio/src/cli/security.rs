@@ -160,6 +160,32 @@ fn warn_of_open_peers(urls: &[Url], peer: &Security) -> Option<String> {
     ))
 }
 
+/// Warns of the ports that other hosts reach without TLS. A peer port has its warning already.
+pub(super) fn warn_of_ports_without_tls(mut settings: Settings) -> Settings {
+    let without_tls = |lists: &[&Vec<Url>]| -> Vec<String> {
+        let urls = lists.iter().copied().flatten();
+        urls.filter(|url| !url.is_secure && !url.place.is_local()).map(Url::to_string).collect()
+    };
+    let clients = without_tls(&[&settings.listen_client, &settings.listen_client_http]);
+    let metrics = without_tls(&[&settings.listen_metrics]);
+    settings.security_remarks.extend(clients.iter().map(|url| {
+        format!(
+            "the client port {url} is open to the network without TLS: anyone who reaches it can \
+             read and change all data, unless authentication is on; use an https URL with \
+             --secret-file or --cert-file, or restrict access to it"
+        )
+    }));
+    settings.security_remarks.extend(metrics.iter().map(|url| {
+        format!(
+            "the metrics port {url} is open to the network without TLS; use an https URL, or \
+             restrict access to it"
+        )
+    }));
+    let peers = without_tls(&[&settings.listen_peer]);
+    settings.autopilot.urls_without_tls = [clients, peers, metrics].concat();
+    settings
+}
+
 /// Warns of a client port that looks protected by a certificate of one's own, and asks for none.
 pub(super) fn warn_of_open_clients(mut settings: Settings) -> Settings {
     let security = &settings.client_security;

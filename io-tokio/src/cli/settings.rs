@@ -14,7 +14,9 @@ use super::consensus::Consensus;
 use super::discovery::{Discovery, SrvNames, check_one_source, discovery, srv_names};
 use super::features::{Feature, features};
 use super::parse::CliError;
-use super::security::{FromSecret, Listening, secure};
+use super::security::{
+    FromSecret, Listening, secure, warn_of_open_clients, warn_of_ports_without_tls,
+};
 use super::table::{Flags, TABLE};
 use crate::address::{Address, Url, parse_members, parse_urls};
 use crate::backup::restore::RestoreSettings;
@@ -182,7 +184,8 @@ impl Settings {
         check(&flags)?;
         check_one_source(&flags)?;
         autopilot.restore = restore(&flags)?.map(|from| from.to_string()).unwrap_or_default();
-        Self::of_complete(&flags, called, autopilot).map(super::security::warn_of_open_clients)
+        let settings = Self::of_complete(&flags, called, autopilot)?;
+        Ok(warn_of_ports_without_tls(warn_of_open_clients(settings)))
     }
 
     fn of_complete(flags: &Flags, called: Called, autopilot: Autopilot) -> Result<Self, CliError> {

@@ -56,6 +56,7 @@ pub(crate) mod store_errors;
 pub mod unfinished;
 pub(crate) mod unreadable;
 pub mod wal;
+pub(crate) mod without_join;
 
 use std::fs::File;
 use std::io;
@@ -77,6 +78,8 @@ use rustix::io::{Errno, retry_on_intr};
 pub use crate::io_fault::fault;
 pub use dir::DataDir;
 use snapshot::SnapshotError;
+#[cfg(feature = "internal")]
+pub use without_join::WithoutJoin;
 
 /// The owner of a data directory; fixed when the directory is initialised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
