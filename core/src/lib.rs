@@ -187,6 +187,9 @@ mod state;
 mod upkeep;
 
 #[doc(hidden)]
+#[cfg(feature = "internal")]
+#[doc(hidden)]
+pub use apply::etcd_log;
 pub use apply::{can_refill, check_known, has_other_voters, rows_awaiting_snapshot};
 pub use input::{Memory, Request, Role};
 pub use machine::Machine;

@@ -36,13 +36,13 @@ pub(super) type Holds<'a> = dyn FnMut(&Compare) -> bool + 'a;
 
 /// A request of etcd's old API; only the fields that matter.
 #[derive(Clone, PartialEq, Message)]
-struct OldRequest {
+pub(super) struct OldRequest {
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(string, tag = "2")]
-    method: String,
+    pub(super) method: String,
     #[prost(string, tag = "3")]
-    path: String,
+    pub(super) path: String,
     #[prost(string, tag = "4")]
     value: String,
 }

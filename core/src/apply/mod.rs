@@ -25,6 +25,7 @@
 mod decode;
 mod dispatch;
 mod etcd_founders;
+pub mod etcd_log;
 mod history_id;
 mod invariants;
 mod limits;

@@ -15,6 +15,12 @@ struct Bounds<'a> {
 
 const EVERY_KEY: Bounds<'_> = Bounds { from: &[], until: None };
 
+/// Returns all buckets by name, and reads only the pages that list them.
+#[cfg(feature = "internal")]
+pub(super) fn list_buckets(file: &BoltFile) -> Result<Vec<(Bytes, Root)>, StorageFault> {
+    Check { file, used: Used::new(file.meta.pages) }.buckets()
+}
+
 /// Reads every page in use, and returns all buckets by name. Each page must be complete, of the
 /// expected type and referenced once, with its keys in order and within the range of its parent. As
 /// in bbolt's own check, pages without references count as free, since the list of free pages is
@@ -24,17 +30,7 @@ pub(super) fn check(file: &BoltFile) -> Result<Vec<(Bytes, Root)>, StorageFault>
     if let Some(freelist) = file.meta.freelist {
         check.take(freelist)?;
     }
-    let mut buckets = Vec::new();
-    check.subtree(file.meta.root, LEVELS_MAX, EVERY_KEY, &mut |page| {
-        for at in 0..page.len() {
-            if !page.is_bucket(at) {
-                return Err("a row is outside all buckets");
-            }
-            let name = Bytes::copy_from_slice(page.key(at));
-            buckets.push((name, Root::parse(&page.value(at))?));
-        }
-        Ok(())
-    })?;
+    let buckets = check.buckets()?;
     for (_, root) in &buckets {
         match root {
             Root::Inline(page) => {
@@ -58,6 +54,21 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
+    fn buckets(&mut self) -> Result<Vec<(Bytes, Root)>, StorageFault> {
+        let mut buckets = Vec::new();
+        self.subtree(self.file.meta.root, LEVELS_MAX, EVERY_KEY, &mut |page| {
+            for at in 0..page.len() {
+                if !page.is_bucket(at) {
+                    return Err("a row is outside all buckets");
+                }
+                let name = Bytes::copy_from_slice(page.key(at));
+                buckets.push((name, Root::parse(&page.value(at))?));
+            }
+            Ok(())
+        })?;
+        Ok(buckets)
+    }
+
     fn subtree(
         &mut self,
         id: u64,

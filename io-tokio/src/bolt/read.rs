@@ -42,6 +42,22 @@ impl BoltFile {
     pub fn open(path: &Path, timeout: Duration) -> Result<Self, StorageFault> {
         let file = File::open(path).map_err(|e| fault("cannot open", path, &e))?;
         lock(&file, path, timeout)?;
+        let mut this = Self::without_buckets(file, path)?;
+        this.buckets = check(&this)?;
+        Ok(this)
+    }
+
+    /// Opens the file of a running etcd, for a few small buckets. etcd soon uses their pages
+    /// again, so read at once, and open the file anew after an error.
+    #[cfg(feature = "internal")]
+    pub fn open_in_use(path: &Path) -> Result<Self, StorageFault> {
+        let file = File::open(path).map_err(|e| fault("cannot open", path, &e))?;
+        let mut this = Self::without_buckets(file, path)?;
+        this.buckets = super::check::list_buckets(&this)?;
+        Ok(this)
+    }
+
+    fn without_buckets(file: File, path: &Path) -> Result<Self, StorageFault> {
         let length = file.metadata().map_err(|e| fault("cannot read", path, &e))?.len();
         let has_hash = length % SECTOR_BYTES == HASH_BYTES as u64;
         let bytes = if has_hash { length - HASH_BYTES as u64 } else { length };
@@ -54,9 +70,7 @@ impl BoltFile {
         if end.is_none_or(|end| end > bytes) {
             return Err(unsound(&path, "it is truncated"));
         }
-        let mut this = Self { file, path, meta, bytes, has_hash, buckets: Vec::new() };
-        this.buckets = check(&this)?;
-        Ok(this)
+        Ok(Self { file, path, meta, bytes, has_hash, buckets: Vec::new() })
     }
 
     /// Whether a snapshot's checksum follows the database, as its length tells.

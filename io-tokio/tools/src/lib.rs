@@ -40,6 +40,7 @@ mod backup;
 mod completion;
 pub mod ctl;
 mod dev;
+mod member_rows;
 mod past;
 #[doc(hidden)]
 pub mod registry {

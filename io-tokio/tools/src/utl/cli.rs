@@ -91,7 +91,7 @@ pub(super) enum Command {
     },
     /// Converts the data of a stopped etcd member to Quorate's format.
     Adopt {
-        /// Data directory of the member, of etcd 3.5 to 3.7.
+        /// Data directory of the member, of etcd 3.4 to 3.7.
         etcd_dir: PathBuf,
         #[command(flatten)]
         log: LogFolder,

@@ -21,7 +21,7 @@
 //!
 //! See etcd v3.7.1 `etcdutl/`
 
-mod adopt;
+pub(crate) mod adopt;
 mod check;
 mod cli;
 mod directory;

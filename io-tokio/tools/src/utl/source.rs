@@ -27,7 +27,13 @@ struct Downgrade {
 /// Opens an existing file.
 pub(super) fn open(path: &Path, timeout: Duration) -> Result<BoltFile, Failure> {
     if let Err(error) = std::fs::metadata(path) {
-        return Err(Failure::new(format!("stat {}: {error}", path.display())));
+        // etcd's manual says to copy that file.
+        let member = path.ancestors().nth(2).filter(|_| path.ends_with("member/snap/db"));
+        let advice = match member.is_some_and(|member| member.join("store").is_dir()) {
+            true => "; Quorate has no such file: `quorate utl snapshot save` writes one",
+            false => "",
+        };
+        return Err(Failure::new(format!("stat {}: {error}{advice}", path.display())));
     }
     Ok(BoltFile::open(path, timeout)?)
 }
