@@ -9,19 +9,27 @@ use super::hashes::Keys;
 use super::survey::{Seen, Survey};
 use super::{Program, flags};
 
+/// Checks that each etcd can share a cluster with Quorate.
+pub(super) fn check_releases(survey: &Survey) -> Result<(), String> {
+    for member in survey.members.iter().filter(|member| member.runs(Program::Etcd)) {
+        let version = member.status.as_ref().map_or("", |status| &status.version);
+        let refused = |why| format!("{}: {why}, or use --all-at-once", member.name);
+        check_etcd_version(version).map_err(refused)?;
+    }
+    Ok(())
+}
+
 /// Checks what every step needs.
 pub(super) fn check_cluster(survey: &Survey, to: Program) -> Result<(), String> {
-    for member in &survey.members {
-        let Some(status) = &member.status else { continue };
-        if status.program == Program::Etcd {
-            check_etcd_version(&status.version).map_err(|why| format!("{}: {why}", member.name))?;
-        }
-        if status.is_downgrading && to == Program::Quorate {
-            return Err("a downgrade is in progress; run `downgrade cancel` first".to_owned());
-        }
+    let mut statuses = survey.members.iter().filter_map(|member| member.status.as_ref());
+    if to == Program::Quorate && statuses.any(|status| status.is_downgrading) {
+        return Err("a downgrade is in progress; run `downgrade cancel` first".to_owned());
     }
     if survey.has_alarms {
-        return Err("an alarm is raised; see `alarm list`".to_owned());
+        return Err(
+            "an alarm is raised; see `alarm list`, remove its cause, and run `alarm disarm`"
+                .to_owned(),
+        );
     }
     if let Some(silent) = survey.voters().find(|member| member.status.is_none()) {
         return Err(silence(silent));

@@ -9,9 +9,9 @@
 //! | `--auth-token` | some refuse the tokens of others |
 //! | `--client-cert-auth` | some do not take a certificate's name for the user |
 //!
-//! Quorate shows them on a page. etcd shows only its command line, which lacks what it has from
-//! variables or a file. But its status has the quota, and the shortest lease that it grants follows
-//! from its timeout.
+//! Quorate shows them on a page. etcd shows only its command line, so what it has from variables or
+//! a file is known only on its own machine. But its status has the quota, and the shortest lease
+//! that it grants follows from its timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,6 +24,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::Program;
+use super::process::Local;
 use super::survey::{ANSWER_MAX, Seen, Survey, page};
 use crate::client::{Calls as _, Client, Session};
 use crate::command_line::Failure;
@@ -42,6 +43,8 @@ pub(super) const INITIAL_MEMBERS: &str = "initial-members";
 #[derive(Clone, Debug, Default)]
 pub(super) struct Flags {
     values: BTreeMap<String, String>,
+    /// The whole `--auth-token`, with its paths.
+    tokens: Option<String>,
     /// etcd's arguments; empty if a file replaces them.
     words: Vec<String>,
 }
@@ -53,17 +56,33 @@ struct Vars {
 }
 
 impl Flags {
-    /// Asks a member for its flags.
-    pub(super) async fn ask(client: &Client, url: &str) -> Self {
+    /// Asks a member for its flags. Its process has them too, if the pages are at another port.
+    pub(super) async fn ask(client: &Client, url: &str, local: Option<&Local>) -> Self {
         let vars = page(client, url, "/debug/vars").await.unwrap_or_default();
-        let words = serde_json::from_str::<Vars>(&vars).map(|vars| vars.cmdline);
-        let mut flags = Self::parse(words.unwrap_or_default().into_iter().skip(1).collect());
+        let words = serde_json::from_str::<Vars>(&vars).ok();
+        let words = words.map(|vars| vars.cmdline.into_iter().skip(1).collect());
+        let of_etcd = || local.filter(|it| it.database.is_some()).map(|it| it.words.clone());
+        let mut flags = Self::parse(words.or_else(of_etcd).unwrap_or_default());
+        flags.add_hidden(local.filter(|it| it.database.is_some()));
         let own = page(client, url, ClusterFlags::PATH).await.unwrap_or_default();
         let own: BTreeMap<String, Value> = serde_json::from_str(&own).unwrap_or_default();
         for (flag, value) in own.iter().filter(|(_, value)| !value.is_null()) {
             flags.set(flag, value.as_str().map_or_else(|| value.to_string(), str::to_owned));
         }
         flags
+    }
+
+    /// Adds what an etcd on this machine has from its variables, its file and its defaults.
+    fn add_hidden(&mut self, etcd: Option<&Local>) {
+        let Some(Ok(cli::Review { flags, .. })) = etcd.map(Local::review) else { return };
+        let all = Self::parse(vec![
+            format!("--max-request-bytes={}", flags.max_request_bytes),
+            format!("--max-txn-ops={}", flags.max_txn_ops),
+            format!("--{CERTIFICATES}={}", flags.client_cert_auth),
+            format!("--{TOKENS}={}", flags.auth_token),
+        ]);
+        self.values.extend(all.values);
+        self.tokens = all.tokens;
     }
 
     /// Takes what is compared from a program's arguments.
@@ -79,6 +98,7 @@ impl Flags {
             }
         }
         if let Some(options) = argument(&words, TOKENS) {
+            flags.tokens = Some(options.to_owned());
             // Paths of keys may differ between hosts.
             let is_kept = |part: &&str| !part.contains('=') || part.starts_with("sign-method=");
             flags.set(TOKENS, options.split(',').filter(is_kept).collect::<Vec<_>>().join(","));
@@ -118,7 +138,7 @@ impl Flags {
     pub(super) fn to_arguments(&self) -> String {
         let flags = [TIMEOUT, LEARNERS, CERTIFICATES].into_iter().chain(LIMITS);
         let shown = flags.filter_map(|flag| Some(format!("--{flag}={}", self.text(flag)?)));
-        let tokens = self.argument(TOKENS).map(|options| format!("--{TOKENS}={options}"));
+        let tokens = self.tokens.as_ref().map(|options| format!("--{TOKENS}={options}"));
         shown.chain(tokens).collect::<Vec<_>>().join(" ")
     }
 }
@@ -162,6 +182,13 @@ pub(super) fn check_shown(survey: &Survey, to: Program) -> Result<(), String> {
 
 /// Checks that a new member serves the clients that an old one serves.
 fn check_successor(new: &Seen, old: &Seen) -> Result<(), String> {
+    let has_plain_url = |member: &Seen| member.client_urls.iter().any(|it| it.starts_with("http:"));
+    if has_plain_url(new) && !old.client_urls.is_empty() && !has_plain_url(old) {
+        let (new, old) = (&new.name, &old.name);
+        return Err(format!(
+            "{new} serves clients without TLS, and {old} does not; restart {new} with https URLs"
+        ));
+    }
     for flag in LIMITS.into_iter().chain([TOKENS, CERTIFICATES]) {
         let Some((has, wanted)) = new.flags.text(flag).zip(old.flags.text(flag)) else { continue };
         let is_wrong = match flag {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use quorate_proto::etcdserverpb::{HashKvRequest, HashKvResponse};
+use tonic::Code;
 
 use super::survey::Seen;
 use crate::client::{CallError, Calls as _, Client};
@@ -27,15 +28,20 @@ pub(super) async fn compare(client: &Client, members: &[Seen], within: Option<Du
         return Keys::Equal;
     }
     let common = voters.iter().filter_map(|one| Some(one.status.as_ref()?.revision)).min();
-    // For the revision of a compaction, etcd answers with its hash from before that compaction. So
-    // the second attempt asks for the newest revision, which is the same on all idle members.
+    // For the revision of a compaction, etcd answers with its hash from before that compaction, or
+    // with an error. So the second attempt asks for the newest revision, which is the same on all
+    // idle members.
     for revision in [common.unwrap_or(0), 0] {
         let calls = voters.iter().map(|member| hash_of(client, member, revision, within));
         let hashes = match try_join_all(calls).await {
             Ok(hashes) => hashes,
             Err(why) => return Keys::Unknown(why),
         };
-        let scope = |hash: &HashKvResponse| (hash.compact_revision, hash.hash_revision);
+        let Some(hashes) = hashes.into_iter().collect::<Option<Vec<_>>>() else { continue };
+        // Releases before 3.6 do not say of which revision a hash is.
+        let newest =
+            |hash: &HashKvResponse| hash.header.map(|it| it.revision).filter(|_| revision == 0);
+        let scope = |hash: &HashKvResponse| (hash.compact_revision, newest(hash));
         if hashes.iter().all(|hash| scope(hash) == scope(&hashes[0])) {
             let is_equal = hashes.iter().all(|hash| hash.hash == hashes[0].hash);
             return if is_equal { Keys::Equal } else { Keys::Different };
@@ -44,16 +50,20 @@ pub(super) async fn compare(client: &Client, members: &[Seen], within: Option<Du
     Keys::Unknown("they are at different compactions; run `migrate` again".to_owned())
 }
 
+/// Returns `None` if that revision is compacted.
 async fn hash_of(
     client: &Client,
     member: &Seen,
     revision: i64,
     within: Option<Duration>,
-) -> Result<HashKvResponse, String> {
-    let request = HashKvRequest { revision };
+) -> Result<Option<HashKvResponse>, String> {
     let name = &member.name;
-    client.at(&member.url).send_once(within, &request).await.map_err(|error| match error {
-        CallError::Late => format!("{name} gave no hash in time; raise --command-timeout"),
-        refused => format!("{name} gave no hash: {refused}"),
-    })
+    match client.at(&member.url).send_once(within, &HashKvRequest { revision }).await {
+        Ok(hash) => Ok(Some(hash)),
+        Err(CallError::Refused(status)) if status.code() == Code::OutOfRange => Ok(None),
+        Err(CallError::Late) => {
+            Err(format!("{name} gave no hash in time; raise --command-timeout"))
+        }
+        Err(refused) => Err(format!("{name} gave no hash: {refused}")),
+    }
 }

@@ -1,20 +1,26 @@
 //! `migrate`: replaces the members of a running cluster one by one, from etcd to Quorate or back.
 //!
 //! ```text
-//!   survey ──> next step ──> printed           each call surveys anew, and does at most one step:
-//!                  └──--do──> done             an operator can stop after any of them
+//!   survey ──> check before ──> check afterwards ──> next step ──> printed
+//!              (each etcd)      (each new member)        └──--do──> done
 //! ```
+//!
+//! Each call surveys anew, and does at most one step, so an operator can stop after any of them.
 
+mod after;
+mod before;
 mod checks;
 mod flags;
 mod hashes;
+mod process;
+mod record;
 mod step;
 mod survey;
 
 use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use quorate_io_tokio::units::show_bytes;
 use quorate_proto::etcdserverpb::{
     MemberAddRequest, MemberPromoteRequest, MemberRemoveRequest, MoveLeaderRequest,
     QuorateClusterRequest,
@@ -32,10 +38,14 @@ pub(super) const ABOUT: &str = "\
 Replaces the members of a running cluster one by one, from etcd to Quorate or back
 
 Shows all members and the next step, and checks whether it is safe. With --do, does this one step.
-Clients stay connected to the members that remain.
+Run it as root on each etcd's machine before you stop that etcd: it then says what Quorate would do
+differently with etcd's settings and data. Run it there again afterwards, to compare the new member.
 
-With --in-place, each member keeps its host, name and URLs. Otherwise a new member is added before
-an old one is removed.";
+With --in-place, each member keeps its host, name and URLs, and clients stay connected to the
+others. --all-at-once does the same with a short downtime, also for etcd 3.4 and 3.5. Otherwise a
+new member is added before an old one is removed.";
+
+const START: &str = "start Quorate with etcd's settings, changed as the table says";
 
 /// A server program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -76,6 +86,9 @@ pub(super) struct Arguments {
     /// replace etcd by Quorate on the same host, with the same name, URLs and data
     #[arg(long = "in-place", conflicts_with_all = ["name", "peer_urls", "size"])]
     is_in_place: bool,
+    /// like --in-place, but stop all members together, as etcd 3.4 and 3.5 need it
+    #[arg(long = "all-at-once", conflicts_with_all = ["name", "peer_urls", "size", "member"])]
+    is_all_at_once: bool,
     /// name or ID of the member to remove or replace next (default: a follower)
     #[arg(long)]
     member: Option<String>,
@@ -86,18 +99,48 @@ pub(super) async fn migrate(args: Arguments, session: &Session) -> Result<(), Fa
     let survey = Survey::take(session).await?;
     command_line::print(survey.to_string().as_bytes())?;
     check_no_spare(&survey, session).await?;
+    if args.to == Program::Quorate {
+        compare_with_etcd(&survey, &args, session).await?;
+    }
     let step = step::next(&survey, &args).map_err(refused)?;
     let text = step.describe(&survey, args.to);
-    if args.does && !matches!(step, Step::Start(_) | Step::Nothing) {
+    if args.does && !matches!(step, Step::Start(_) | Step::AdoptAll | Step::Nothing) {
         flags::check_leases(&survey, session).await?;
     }
-    if !args.does || matches!(step, Step::Start(_) | Step::Adopt(_) | Step::Nothing) {
+    if !args.does || step.needs_operator() {
         let lines = instructions(&step, &survey, &args);
         let lines: Vec<String> = lines.iter().map(|line| format!("      {line}\n")).collect();
         return command_line::print(format!("\nnext: {text}\n{}", lines.concat()).as_bytes());
     }
     let done = act(&step, &survey, &args, session).await?;
     command_line::print(format!("\ndone: {text}\n{done}").as_bytes())
+}
+
+/// Prints the checks before and afterwards, and refuses to go on if one of them fails.
+async fn compare_with_etcd(
+    survey: &Survey,
+    args: &Arguments,
+    session: &Session,
+) -> Result<(), Failure> {
+    let client = session.client().await?.quiet();
+    let table = before::Table::examine(&client, survey, args.is_all_at_once).await;
+    command_line::print(table.to_string().as_bytes())?;
+    let check = after::Check { client: &client, survey, within: session.within() };
+    let mut lines = check.run().await.map_err(refused)?;
+    let mut old = survey.members.iter().filter(|it| it.runs(Program::Etcd)).peekable();
+    let is_hidden = old.peek().is_some() && old.all(|member| member.local.is_none());
+    if is_hidden && survey.members.iter().any(|member| member.runs(Program::Quorate)) {
+        lines.push(
+            "not compared: the limits, --auth-token and --client-cert-auth that etcd has from \
+             variables or a file; run this command as root on a machine of etcd"
+                .to_owned(),
+        );
+    }
+    if !lines.is_empty() {
+        command_line::print(format!("\n{}\n", lines.join("\n")).as_bytes())?;
+    }
+    // New members have settings and disks of their own.
+    if args.is_in_place || args.is_all_at_once { table.check().map_err(refused) } else { Ok(()) }
 }
 
 /// Refuses to promote or remove a spare, because a cluster with `--join` would undo either.
@@ -141,6 +184,7 @@ fn instructions(step: &Step, survey: &Survey, args: &Arguments) -> Vec<String> {
             started.map(checks::silence).into_iter().collect()
         }
         Step::Adopt(id) => member(id).map(|member| adoption(member, voters)).unwrap_or_default(),
+        Step::AdoptAll => adoption_of_all(survey),
         Step::Nothing if voters.is_multiple_of(2) && args.size.is_none() => {
             let more = voters + 1;
             vec![format!(
@@ -152,22 +196,55 @@ fn instructions(step: &Step, survey: &Survey, args: &Arguments) -> Vec<String> {
     }
 }
 
-/// How a member is replaced in place, with its own paths if it shows them.
+/// How a member is replaced in place.
 fn adoption(member: &Seen, voters: usize) -> Vec<String> {
-    let data_dir = member.flags.argument("data-dir").unwrap_or("DATA-DIR");
-    let (wal_dir, except) = match member.flags.argument("wal-dir").filter(|dir| !dir.is_empty()) {
-        Some(dir) => (format!(" --wal-dir {dir}"), ", except --wal-dir"),
-        None => (String::new(), ""),
-    };
-    let bytes = show_bytes(member.status.as_ref().map_or(0, |status| status.bytes_in_use));
     let stops = if voters < 3 && !member.is_learner { "; the cluster stops with it" } else { "" };
-    vec![
-        format!("1. check that its disk has room for a copy of its data, about {bytes}"),
-        format!("2. stop etcd{stops}"),
-        format!("3. quorate utl adopt {data_dir}{wal_dir}"),
-        format!("4. start Quorate with the flags that etcd had{except}"),
-        format!("5. {QUORATE_CTL} migrate --in-place"),
-    ]
+    let again = format!("{QUORATE_CTL} migrate --in-place");
+    let examine = format!("run `{again}` there as root, to examine its settings and its disk");
+    let steps = [format!("stop etcd{stops}"), adopt_command(member), START.to_owned(), again];
+    numbered(member.local.is_none().then_some(examine).into_iter().chain(steps))
+}
+
+fn adoption_of_all(survey: &Survey) -> Vec<String> {
+    let old = || survey.members.iter().filter(|member| member.runs(Program::Etcd));
+    let again = format!("{QUORATE_CTL} migrate --all-at-once");
+    let mut steps = Vec::new();
+    if old().any(|member| member.local.is_none()) {
+        steps.push(format!("run `{again}` on each machine as root, to examine its settings"));
+    }
+    steps.push("stop the clients, and then each etcd with SIGTERM".to_owned());
+    steps.extend(old().map(|member| format!("on {}: {}", member.name, adopt_command(member))));
+    steps.extend([format!("on each machine, {START}"), again]);
+    numbered(steps)
+}
+
+fn numbered(steps: impl IntoIterator<Item = String>) -> Vec<String> {
+    (1..).zip(steps).map(|(number, step)| format!("{number}. {step}")).collect()
+}
+
+/// The command that adopts a member, with its own paths as far as they are known.
+fn adopt_command(member: &Seen) -> String {
+    let argument = |flag| member.flags.argument(flag).map(PathBuf::from);
+    let shown = || {
+        (argument("data-dir").unwrap_or("DATA-DIR".into()), argument("wal-dir").unwrap_or_default())
+    };
+    let found = member.local.as_ref().and_then(before::directories_to_adopt);
+    let (data_dir, wal_dir) = found.unwrap_or_else(shown);
+    match wal_dir.as_os_str().is_empty() {
+        true => format!("quorate utl adopt {}", shell_word(&data_dir)),
+        false => format!(
+            "quorate utl adopt {} --wal-dir {}",
+            shell_word(&data_dir),
+            shell_word(&wal_dir)
+        ),
+    }
+}
+
+/// Quotes a path for a shell, unless it is one plain word.
+fn shell_word(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    let is_plain = text.chars().all(|it| it.is_alphanumeric() || "/._-:".contains(it));
+    if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// The command that does the step.
@@ -198,7 +275,7 @@ async fn act(
             let answer = session.send(within, &request).await?;
             let program = args.to.name();
             let text = added(&answer, &args.name, &args.peer_urls);
-            let old = survey.voters().min_by_key(|member| member.runs(args.to));
+            let old = survey.voters().min_by_key(|it| (it.runs(args.to), it.local.is_none()));
             let flags = old.map(|old| old.flags.to_arguments()).unwrap_or_default();
             return Ok(format!(
                 "{text}\nOther members have: {flags}\n\
@@ -220,7 +297,7 @@ async fn act(
             let client = session.client().await?.at(from);
             client.send_once(within, &MoveLeaderRequest { target_id }).await?;
         }
-        Step::Start(_) | Step::Adopt(_) | Step::Nothing => {}
+        Step::Start(_) | Step::Adopt(_) | Step::AdoptAll | Step::Nothing => {}
     }
     Ok(String::new())
 }

@@ -9,7 +9,7 @@
 //! A member is added before another is removed, and only one is stopped at a time. So a majority of
 //! three or more members is up at every moment.
 
-use super::checks::{check_addition, check_adoption, check_cluster, silence};
+use super::checks::{check_addition, check_adoption, check_cluster, check_releases, silence};
 use super::flags::INITIAL_MEMBERS;
 use super::survey::{Seen, Survey};
 use super::{Arguments, Program};
@@ -30,6 +30,8 @@ pub(super) enum Step {
     Remove(u64),
     /// Start Quorate on the data of this member: only an operator can.
     Adopt(u64),
+    /// The same for all members together.
+    AdoptAll,
     /// All members run the program.
     Nothing,
 }
@@ -37,7 +39,19 @@ pub(super) enum Step {
 /// Returns the next step, or why the cluster should not be changed now.
 pub(super) fn next(survey: &Survey, args: &Arguments) -> Result<Step, String> {
     let to = args.to;
+    if to == Program::Etcd && (args.is_in_place || args.is_all_at_once) {
+        return Err(
+            "etcd cannot adopt Quorate's data; leave --in-place and --all-at-once out".into()
+        );
+    }
+    if !args.is_all_at_once {
+        check_releases(survey)?;
+    }
     check_cluster(survey, to)?;
+    if args.is_all_at_once {
+        let has_etcd = survey.members.iter().any(|member| member.runs(Program::Etcd));
+        return Ok(if has_etcd { Step::AdoptAll } else { Step::Nothing });
+    }
     let chosen = args.member.as_deref().map(|name| find(survey, name)).transpose()?;
     if let Some(member) = chosen.filter(|one| one.runs(to))
         && survey.members.iter().any(|other| other.status.is_some() && !other.runs(to))
@@ -75,15 +89,14 @@ pub(super) fn next(survey: &Survey, args: &Arguments) -> Result<Step, String> {
 }
 
 fn next_in_place(survey: &Survey, to: Program, chosen: Option<&Seen>) -> Result<Step, String> {
-    if to == Program::Etcd {
-        return Err("etcd cannot adopt Quorate's data; leave --in-place out".to_owned());
-    }
     if let Some(silent) = survey.members.iter().find(|member| member.status.is_none()) {
         return Err(silence(silent));
     }
     let old = survey.members.iter().filter(|member| member.runs(Program::Etcd));
     old.clone().try_for_each(check_adoption)?;
-    Ok(match old.min_by_key(|member| member.is_leader()).map(|next| chosen.unwrap_or(next)) {
+    // The member on this machine is the one that was examined.
+    let next = old.min_by_key(|member| (member.is_leader(), member.local.is_none()));
+    Ok(match next.map(|next| chosen.unwrap_or(next)) {
         Some(member) => hand_over(survey, member, to).unwrap_or(Step::Adopt(member.id)),
         None => Step::Nothing,
     })
@@ -131,6 +144,11 @@ fn infer_size(survey: &Survey, to: Program) -> Result<usize, String> {
 }
 
 impl Step {
+    /// Whether `--do` has nothing to do.
+    pub(super) const fn needs_operator(&self) -> bool {
+        matches!(self, Self::Start(_) | Self::Adopt(_) | Self::AdoptAll | Self::Nothing)
+    }
+
     /// Describes the step.
     pub(super) fn describe(&self, survey: &Survey, to: Program) -> String {
         let name = |id: u64| {
@@ -146,6 +164,7 @@ impl Step {
             Self::MoveLeader { to, .. } => format!("make {} the leader", name(*to)),
             Self::Remove(id) => format!("remove {}; its process ends by itself", name(*id)),
             Self::Adopt(id) => format!("replace etcd by Quorate on the host of {}", name(*id)),
+            Self::AdoptAll => "replace etcd by Quorate on all hosts, with a downtime".to_owned(),
             Self::Nothing => format!("nothing: all members run {program}"),
         }
     }
@@ -210,6 +229,7 @@ mod tests {
             let at = |id: u64| usize::try_from(id).expect("a small number");
             match step {
                 Step::Nothing => return all.join(" "),
+                Step::AdoptAll => members = members.replace('E', "Q").replace('e', "q"),
                 Step::Add => members.push('?'),
                 Step::Start(id) => members.replace_range(at(id)..=at(id), "l"),
                 Step::Promote(id) | Step::Adopt(id) => members.replace_range(at(id)..=at(id), "q"),
@@ -232,6 +252,7 @@ mod tests {
         assert!(follow("Ee", "--size 2").ends_with(" Qq"));
         assert_eq!(follow("Qq", "--size 3"), "Qq? Qql Qqq");
         assert_eq!(follow("Eee", "--in-place"), "Eqe Eqq eQq qQq");
+        assert_eq!(follow("Eee", "--all-at-once"), "Qqq");
     }
 
     #[test]
@@ -265,6 +286,7 @@ mod tests {
             (keys(Keys::Different), "", "different keys"),
             (keys(Keys::Unknown("late".to_owned())), "", "cannot be compared: late"),
             (old("3.5.33"), "", "upgrade it to 3.6.14"),
+            (old("3.4.23"), "--in-place", "or use --all-at-once"),
             (old("3.7.0"), "--in-place", "upgrade it to 3.7.1"),
             (cluster("Eel"), "--to etcd", "runs Quorate; remove it"),
             (cluster("Qqq"), "--to etcd --in-place", "etcd cannot adopt"),
