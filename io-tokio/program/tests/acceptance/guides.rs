@@ -140,6 +140,8 @@ pages! {
         let new_cluster = include_str!("guides/given/etcd_members.md");
         let overrides = page::block("docs/migration.md", "# /etc/systemd/")
             .replace("quorate.conf\n", "quorate.conf on a, b and c\n");
+        let runbooks = include_str!("guides/given/runbooks_with_etcds_service.md").to_owned()
+            + include_str!("guides/given/write_to_quorate.md");
         let settings = settings().replace("/etc/quorate/quorate.yaml", "/etc/etcd/etcd.yaml");
         installed()
             .program("etcd", etcd)
@@ -149,7 +151,8 @@ pages! {
             .given(new_cluster)
             .given_before("## Replace the members one by one", new_cluster)
             .given_before("## Adopt the data directories", &(new_cluster.to_owned() + &overrides))
-            .given_before("## Go back to etcd", include_str!("guides/given/write_to_quorate.md"))
+            .stand_in("chown")
+            .given_before("## Go back to etcd", &runbooks)
             .checked_by(include_str!("guides/given/migration_after.md"))
     }
     register "docs/register.md" { Setup::default().given(include_str!("guides/given/member.md")) }
@@ -162,7 +165,8 @@ pages! {
     tls_cluster "docs/tls-cluster.md" {
         find_client("etcdctl");
         find_client("openssl");
-        installed().stand_in("scp").stand_in("chown")
+        let emergency = include_str!("guides/given/emergency_by_hand.md");
+        installed().stand_in("scp").stand_in("chown").checked_by(emergency)
     }
     tuning "docs/tuning.md" { Setup::default().given(include_str!("guides/given/defaults.md")) }
     upgrade "docs/upgrade.md" {

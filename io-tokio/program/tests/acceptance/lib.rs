@@ -12,6 +12,7 @@ mod admin_commands;
 mod adopt;
 mod advice;
 mod apiserver;
+mod arrival;
 mod audit;
 mod auth;
 mod auth_matrix;

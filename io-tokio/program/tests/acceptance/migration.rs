@@ -27,7 +27,7 @@ fn replace(cluster: &mut Cluster, program: &Path, load: &Load, convert: impl FnO
 }
 
 /// Saves a snapshot of every stopped member, and returns the newest.
-fn newest_snapshot(cluster: &Cluster) -> PathBuf {
+pub(crate) fn newest_snapshot(cluster: &Cluster) -> PathBuf {
     let save = |member: &Member| {
         let file = cluster.dir().join(format!("{}.db", member.name));
         let data_dir = format!("--data-dir={}", member.data_dir.display());

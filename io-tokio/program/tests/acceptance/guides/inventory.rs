@@ -29,6 +29,8 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("README.md", "$ cargo sim run", "builds for minutes; .ci/readme-sim runs it"),
     ("README.md", "$ cargo sim --planted", "builds for minutes; .ci/readme-sim runs it"),
     ("docs/recover.md", "quorate ctl cluster recover", "join::leaderless:: loses the disks"),
+    ("docs/emergency.md", "export ETCDCTL_", "guides::tls_cluster runs the page with such files"),
+    ("docs/restore.md", "systemctl stop etcd", "guides::migration runs it with etcd's service"),
     ("docs/discovery.md", "quorate discover", "needs three clusters; registry:: runs two"),
     ("docs/embedding.md", "let server =", "an excerpt of the crate that .ci/embedding runs"),
     ("docs/debian.md", "quorate secret issue", "needs the group that the package creates"),

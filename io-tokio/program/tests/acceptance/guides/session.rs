@@ -136,6 +136,7 @@ impl Session {
             .current_dir(dir.path().join("work"))
             .env("PATH", format!("{path}:{}", std::env::var("PATH").unwrap()))
             .env("ROOT", root)
+            .env("XDG_STATE_HOME", dir.path())
             .env("DPKG_DEB_COMPRESSOR_TYPE", "none")
             // Otherwise the script for the Debian package builds the simulator, for minutes.
             .env("QUORATE_SIM", "/bin/true")

@@ -1,19 +1,11 @@
 //! `quorate ctl` in the middle of a migration.
 
-use std::process::Command;
-
 use super::refusals::{Setting, start};
 use super::{LENIENT, grow_by_quorate, start_etcds_with};
 use crate::members::{change, dismiss};
 use crate::support::following::Following;
-use crate::support::{DEADLINE, Options, assert_eventually, program};
-
-fn command(endpoints: &str, line: &str) -> Command {
-    let mut command = Command::new(program());
-    let timeouts = ["dial", "command"].map(|it| format!("--{it}-timeout={}s", DEADLINE.as_secs()));
-    command.args(["ctl", "--endpoints", endpoints]).args(timeouts).args(line.split(' '));
-    command
-}
+use crate::support::offline::ctl_command as command;
+use crate::support::{Options, assert_eventually};
 
 /// Runs `quorate ctl`, and returns its output and errors.
 fn run(endpoints: &str, line: &str) -> String {

@@ -94,6 +94,7 @@ impl Hosts {
         let mut command = Command::new(program());
         command.envs(shown(&self.pki.authority.cert(), &self.pki.client));
         command.args(["ctl", "--endpoints", &urls.join(",")]);
+        command.env("XDG_STATE_HOME", self.cluster.dir());
         command
     }
 

@@ -27,6 +27,10 @@ pub(crate) struct Member {
     pub(crate) env: Vec<(String, String)>,
     /// Whether its flags are passed as environment variables, from its next start on.
     pub(crate) has_variables: bool,
+    /// The file in which its flags are passed instead, from its next start on.
+    pub(crate) config_file: Option<PathBuf>,
+    /// The directory in which it is started, if not that of the test.
+    pub(crate) working_dir: Option<PathBuf>,
     /// The folder in `QUORATE_TEST_POINTS`.
     pub(crate) points: PathBuf,
     pub(crate) flags: Vec<String>,
@@ -70,6 +74,8 @@ impl Member {
             program: program(),
             env: Vec::new(),
             has_variables: false,
+            config_file: None,
+            working_dir: None,
             points,
             flags,
             scheme,
@@ -161,10 +167,16 @@ impl Member {
         let log: File = log.expect("the log file can be opened");
         self.log_start = log.metadata().expect("an open file has a length").len();
         let mut command = Command::new(&self.program);
-        match self.has_variables {
-            true => command.envs(self.flags.iter().map(|flag| variable(flag))),
-            false => command.args(&self.flags),
+        match &self.config_file {
+            Some(file) => {
+                let text: String = self.flags.iter().map(|flag| yaml_line(flag)).collect();
+                fs::write(file, text).expect("a folder of ours");
+                command.arg("--config-file").arg(file)
+            }
+            None if self.has_variables => command.envs(self.flags.iter().map(|it| variable(it))),
+            None => command.args(&self.flags),
         };
+        self.working_dir.iter().for_each(|dir| _ = command.current_dir(dir));
         // A proxy of this machine cannot reach the buckets of the tests.
         command.env("no_proxy", "*").env("QUORATE_TEST_POINTS", &self.points);
         command.envs(self.env.iter().cloned()).stdin(Stdio::null());
@@ -346,6 +358,12 @@ fn variable(flag: &str) -> (String, &str) {
     let (name, value) = flag.split_once('=').unwrap_or((flag, "true"));
     let name = name.trim_start_matches('-').replace('-', "_").to_uppercase();
     (format!("ETCD_{name}"), value)
+}
+
+/// The line of a configuration file that stands for a flag.
+fn yaml_line(flag: &str) -> String {
+    let (name, value) = flag.split_once('=').unwrap_or((flag, "true"));
+    format!("{}: {value}\n", name.trim_start_matches('-'))
 }
 
 impl Drop for Member {

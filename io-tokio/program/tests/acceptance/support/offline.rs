@@ -88,7 +88,14 @@ pub(crate) fn ctl_command(endpoints: &str, words: &str) -> Command {
     let timeouts = ["dial", "command"].map(|it| format!("--{it}-timeout={DEADLINE:?}"));
     let mut command = Command::new(tool.program);
     command.args(["ctl", "--endpoints", endpoints]).args(timeouts).args(words.split(' '));
+    command.env("XDG_STATE_HOME", state_dir());
     command
+}
+
+/// The folder for the records of `migrate`. Each test has its own, since ports are used again.
+pub(crate) fn state_dir() -> PathBuf {
+    let own = format!("{}-{:?}", std::process::id(), std::thread::current().id());
+    super::round::workspace().join("target/tmp/state").join(own)
 }
 
 /// Runs `quorate ctl` with these words.
