@@ -9,7 +9,7 @@ use crate::invariants::Timer;
 use crate::limits::PENDING_READS_MAX;
 use crate::time::{Duration, Time, Wake};
 
-/// Time before an unanswered barrier is replaced by a new one.
+/// Time before an unanswered barrier is asked for again, under a new context.
 const RETRY: Duration = Duration::from_millis(500);
 /// Barriers in flight at once; later reads share the next one.
 const BARRIERS_MAX: usize = 2;
@@ -19,9 +19,20 @@ const BARRIERS_MAX: usize = 2;
 struct ReadBatch<T> {
     context: BarrierId,
     asked_at: Time,
+    /// Its earlier barriers with their times. On a slow link, only their answers come in time.
+    earlier: Vec<(BarrierId, Time)>,
     deadline: Time,
     index: Option<LogIndex>,
     waiters: Vec<T>,
+}
+
+impl<T> ReadBatch<T> {
+    /// When it has asked for that barrier. All of its reads had begun by then.
+    fn time_of(&self, context: BarrierId) -> Option<Time> {
+        let mut all =
+            [(self.context, self.asked_at)].into_iter().chain(self.earlier.iter().copied());
+        all.find(|(asked, _)| *asked == context).map(|(_, at)| at)
+    }
 }
 
 /// The queue; `T` identifies a waiting read.
@@ -80,6 +91,7 @@ impl<T> ReadQueue<T> {
         let contexts = &mut self.contexts;
         let late = |p: &&mut ReadBatch<T>| p.index.is_none() && now.since(p.asked_at) >= RETRY;
         if let Some(batch) = self.batches.iter_mut().find(late) {
+            batch.earlier.push((batch.context, batch.asked_at));
             *contexts += 1;
             batch.context = BarrierId(*contexts);
             batch.asked_at = now;
@@ -97,6 +109,7 @@ impl<T> ReadQueue<T> {
         self.batches.push_back(ReadBatch {
             context,
             asked_at: now,
+            earlier: Vec::new(),
             deadline,
             index: None,
             waiters,
@@ -107,9 +120,11 @@ impl<T> ReadQueue<T> {
     /// Notes the answer to a barrier: its batch is current once `index` is applied. Returns when
     /// the barrier was asked for, if a batch still waits for it.
     pub(crate) fn handle_reached(&mut self, context: BarrierId, index: LogIndex) -> Option<Time> {
-        let batch = self.batches.iter_mut().find(|p| p.context == context)?;
-        batch.index = Some(index);
-        Some(batch.asked_at)
+        self.batches.iter_mut().find_map(|batch| {
+            let asked_at = batch.time_of(context)?;
+            batch.index.get_or_insert(index);
+            Some(asked_at)
+        })
     }
 
     /// Takes out a batch that is current at `applied`.
@@ -177,7 +192,7 @@ impl<T> ReadQueue<T> {
         mut visit: impl FnMut(&T),
     ) {
         let (mut size, mut unanswered) = (self.waiting.len(), 0);
-        for ReadBatch { context, asked_at, deadline, index, waiters } in &self.batches {
+        for ReadBatch { context, asked_at, deadline, index, waiters, .. } in &self.batches {
             assert!(!waiters.is_empty(), "no read waits for barrier {context}");
             assert!(*context <= self.newest(), "barrier {context} is ahead of its counter");
             timer.check_deadline("the timeout of a read", *deadline, self.timeout);
@@ -224,17 +239,18 @@ mod tests {
     }
 
     #[test]
-    fn an_unanswered_barrier_is_asked_again_under_a_fresh_context() {
-        let mut read_queue = read_queue();
-        read_queue.enter(Time(0), 'a').unwrap();
-        let first = read_queue.poll_barrier(Time(0)).unwrap();
-        let later = Time(0) + RETRY;
-        let second = read_queue.poll_barrier(later).unwrap();
-        assert_ne!(first, second);
-        assert_eq!(read_queue.handle_reached(first, LogIndex(1)), None);
-        assert_eq!(read_queue.poll_current(LogIndex(9)), None, "the old context means nothing now");
-        assert_eq!(read_queue.handle_reached(second, LogIndex(1)), Some(later));
-        assert_eq!(read_queue.poll_current(LogIndex(9)), Some(alloc::vec!['a']));
+    fn either_answer_to_a_repeated_barrier_counts_with_its_own_time() {
+        for answered in 0..2 {
+            let mut read_queue = read_queue();
+            read_queue.enter(Time(0), 'a').unwrap();
+            let times = [Time(0), Time(0) + RETRY];
+            let contexts = times.map(|at| read_queue.poll_barrier(at).unwrap());
+            assert_ne!(contexts[0], contexts[1]);
+            assert_eq!(read_queue.poll_current(LogIndex(9)), None);
+            let asked_at = read_queue.handle_reached(contexts[answered], LogIndex(1));
+            assert_eq!(asked_at, Some(times[answered]));
+            assert_eq!(read_queue.poll_current(LogIndex(9)), Some(alloc::vec!['a']));
+        }
     }
 
     #[test]
