@@ -302,13 +302,14 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.object(Verdict::Correctness, ORACLE, what.into());
         }
         if !is_own_cluster && self.cluster.get() != 0 && !self.has_staged_keys(node) {
-            self.check_second_founding();
+            self.check_second_founding(node);
         }
         self.cluster = decision.cluster;
     }
 
-    fn check_second_founding(&mut self) {
-        if !self.losses.is_empty() {
+    fn check_second_founding(&mut self, founder: usize) {
+        // `losses` has only members, but a recovery may have left the founder out.
+        if !self.losses.is_empty() || self.nodes[founder].has_lost_disk {
             return self.cross(Limit::UnnoticedLoss);
         }
         if self.nodes.iter_mut().any(|it| it.is_member() && (it.is_up() || !it.is_blank())) {

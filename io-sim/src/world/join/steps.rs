@@ -12,7 +12,7 @@ use quorate_proto::raftpb::ConfChangeType;
 
 use super::{BY_HAND, Join, ORACLE};
 use crate::world::driver::World;
-use crate::world::exchanges::Truth;
+use crate::world::exchanges::{ANSWER_MAX, Truth};
 use crate::world::factory::Factory;
 use crate::world::observe::{Observer, Verdict};
 
@@ -33,6 +33,8 @@ pub(super) struct Knowledge {
     reached: BTreeMap<MemberId, LogIndex>,
     /// The URLs whose last reply was that of an older release.
     unsupported: BTreeSet<String>,
+    /// The members whose profiles were in the last reply of each URL, and the simulator's time.
+    senders: BTreeMap<String, (Vec<MemberId>, u64)>,
     /// When it has logged its next step, by the simulator's time.
     announced_at: u64,
 }
@@ -75,6 +77,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let (known, facts) = (&mut join.machines[node].knowledge, view.facts());
         known.unsupported.remove(url);
         known.unsupported.extend(replies.contains(&Reply::Unsupported).then(|| url.clone()));
+        known.senders.insert(url.clone(), (truth.from.clone(), self.queue.now()));
         let listed = facts.members.iter().find(|it| it.peer_ur_ls.first() == Some(url));
         if let Some(id) = listed.map(|it| MemberId(it.id)).filter(|id| truth.from.contains(id)) {
             let answers = known.answers.entry(id).or_default();
@@ -146,7 +149,12 @@ impl<F: Factory, O: Observer> Check<'_, F, O> {
                 self.world.nodes[it].config.member.get() == member.id
                     && self.world.knows_profiles(it)
             };
+            // It may have gone back to the older release since it has answered at another URL.
+            let has_answered = self.known.senders.values().any(|(senders, at)| {
+                senders.contains(&MemberId(member.id)) && self.world.now() <= at + ANSWER_MAX
+            });
             member.id != self.facts.member.get()
+                && !has_answered
                 && !(0..self.world.nodes.len()).any(is_new_copy)
                 && member.peer_ur_ls.iter().any(|url| self.known.unsupported.contains(url))
                 && node.is_some_and(|node| !self.world.knows_profiles(node))
