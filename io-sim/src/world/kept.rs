@@ -188,6 +188,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             shown.at < due
                 && shown.applied >= index
                 && holder.host.run == shown.run
+                // After `limit-emptied`, the leader may have founded another cluster.
+                && holder.config.cluster == winner.config.cluster
                 && self.member_list.contains(holder.id())
                 && self.commits.last_held(holder) >= index
         });

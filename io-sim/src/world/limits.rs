@@ -22,13 +22,14 @@ use super::strays::Stray;
 /// The oracles that demand progress, which needs a majority.
 const NEED_MAJORITY: [&str; 5] = ["join", "leader", "liveness", "served", "settled"];
 /// The oracles that take all members for those of one history.
-const NEED_ONE_HISTORY: [&str; 10] = [
+const NEED_ONE_HISTORY: [&str; 11] = [
     "admin",
     "agreement",
     "durability",
     "facts",
     "history",
     "join",
+    "lease",
     "linear",
     "membership",
     "raft",
