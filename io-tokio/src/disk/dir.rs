@@ -10,6 +10,7 @@ use rustix::io::Errno;
 
 use super::etcd_members::EtcdMembersFile;
 use super::first_log::FirstLog;
+use super::identity::IdentityFile;
 use super::{create_folder, fault, sync_folder, sync_parent, unfinished, wal};
 
 /// How long to wait for another process before saying so.
@@ -169,8 +170,20 @@ fn refuse_etcds(path: &Path) -> Result<(), StorageFault> {
 /// may still be etcd's, which needs it to go back.
 fn refuse_second_log(path: &Path, wal: &Path) -> Result<(), StorageFault> {
     let own = path.join("member").join("wal");
-    let is_same = || own.canonicalize().ok() == wal.canonicalize().ok();
-    if !wal::exists(&own) || is_same() {
+    if own.canonicalize().ok() == wal.canonicalize().ok() {
+        return Ok(());
+    }
+    let is_adopted = path.join("member").join("snap").is_file();
+    let is_quorates = wal::has_note(wal) || IdentityFile::beside(wal).exists();
+    if is_adopted && wal::exists(wal) && !is_quorates {
+        return Err(StorageFault::new(format!(
+            "the log in {} is etcd's, and lacks all writes since the adoption; start without \
+             --wal-dir, with Quorate's log in {}",
+            wal.display(),
+            own.display()
+        )));
+    }
+    if !wal::exists(&own) {
         return Ok(());
     }
     if !wal::exists(wal) {
@@ -181,8 +194,8 @@ fn refuse_second_log(path: &Path, wal: &Path) -> Result<(), StorageFault> {
         )));
     }
     Err(StorageFault::new(format!(
-        "there are two logs, in {} and in {}; start without --wal-dir to use the first, or move it \
-         away to use the second",
+        "there are two logs, in {} and in {}; start without --wal-dir to use the first. Move it \
+         away only if this member has last run with the second, or it loses writes",
         own.display(),
         wal.display()
     )))

@@ -19,6 +19,10 @@ impl IdentityFile {
         Self(wal.join("identity"))
     }
 
+    pub(super) fn exists(&self) -> bool {
+        self.0.exists()
+    }
+
     /// `None` if it is missing or damaged. The directory then gets a new ID, which only keeps a
     /// member without data from voting.
     pub(crate) fn read(&self) -> Result<Option<Identity>, StorageFault> {

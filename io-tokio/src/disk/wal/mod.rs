@@ -49,6 +49,7 @@ use quorate_core::error::StorageFault;
 
 pub(super) use name::{exists, remove};
 pub use read::{FoundLog, beginning, open, read, read_identity};
+pub(super) use synced::has_note;
 pub use write::{LogWriter, create};
 
 use super::faults::{LogFaults, NoFaults};

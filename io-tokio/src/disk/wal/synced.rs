@@ -28,6 +28,11 @@ use crate::disk::remove_if_present;
 pub(super) const NAME: &str = "synced";
 const IN_USE: &str = "in-use";
 
+/// Whether there is such a note, which etcd never writes.
+pub(in crate::disk) fn has_note(folder: &Path) -> bool {
+    folder.join(NAME).exists()
+}
+
 /// The end of the synced records: a segment and an offset in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Synced {

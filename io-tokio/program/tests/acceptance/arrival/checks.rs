@@ -85,6 +85,9 @@ fn member_that_differs_from_etcd_does_not_count_as_done() {
     site.refusal(IN_PLACE, "m0 has revision 1, but etcd had 2");
     site.ctl("put greeting other");
     site.refusal(IN_PLACE, "m0 has other keys than etcd had");
+    site.ctl("put greeting third");
+    site.ctl("compact 3");
+    site.refusal(IN_PLACE, "m0 had other data than etcd at an earlier run");
     let adopted = ("data-dir", text(&adopted));
     restart(&mut site, &[adopted, ("listen-metrics-urls", &format!("http://{}", free_addr()))]);
     site.refusal(IN_PLACE, "m0 listens on");
@@ -94,6 +97,19 @@ fn member_that_differs_from_etcd_does_not_count_as_done() {
     site.refusal("--user root:word migrate", "has authentication on, but etcd had it off");
     site.ctl("--user root:word auth disable");
     assert!(site.ctl(IN_PLACE).contains("next: nothing"));
+    restart(&mut site, &[("data-dir", text(&folder.join("later")))]);
+    site.refusal(IN_PLACE, "the cluster has revision 1, but etcd had 2");
+}
+
+#[test]
+fn member_folder_that_is_a_link_is_not_adopted_in_place() {
+    let site = examined();
+    let data = site.cluster.members[0].data_dir.clone();
+    let disk = data.with_extension("disk");
+    fs::rename(data.join("member"), &disk).unwrap();
+    std::os::unix::fs::symlink(&disk, data.join("member")).unwrap();
+    let (_, error) = Tool::ours().fail(&["adopt", text(&data)]);
+    assert!(error.contains("is a link"), "{error}");
 }
 
 #[test]
@@ -130,7 +146,7 @@ fn first_check_names_obstacles_in_a_file_and_changes_nothing() {
 }
 
 #[test]
-fn etcd_with_its_own_log_does_not_start_on_adopted_data() {
+fn neither_program_starts_adopted_data_with_the_log_of_etcd() {
     let mut site = Site::prepare(Style::Debian, 4);
     let member = &mut site.cluster.members[0];
     let log = member.log_path.with_extension("wal.d");
@@ -143,6 +159,15 @@ fn etcd_with_its_own_log_does_not_start_on_adopted_data() {
     assert!(error.contains("set etcd's --wal-dir"), "{error}");
     Tool::ours().run(&["adopt", text(&member.data_dir), "--wal-dir", text(&log)]);
     assert_refuses(member, "member/snap");
+    member.program = program();
+    let (files, own) = (tree(&log), member.data_dir.join("member/wal"));
+    assert_refuses(member, "is etcd's, and lacks all writes since the adoption");
+    fs::rename(&own, log.with_extension("own")).unwrap();
+    assert_refuses(member, "is etcd's, and lacks all writes since the adoption");
+    assert_eq!(tree(&log), files);
+    member.replace_flag("wal-dir", text(&log.with_extension("own")));
+    member.start();
+    assert_eq!(site.ctl("get greeting"), "greeting\nhello\n");
 }
 
 #[test]

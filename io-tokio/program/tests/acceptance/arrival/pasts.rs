@@ -166,12 +166,8 @@ fn migrate_and_go_back(style: Style, past: Past) {
     load.wait_for_acks(40);
     let listed = members(&site);
     let checked = site.migrate();
-    let parts = "has etcd's cluster ID, revision, hash, authentication, listeners";
-    assert_eq!(
-        checked.iter().filter(|it| it.ends_with(parts)).count(),
-        style.size(),
-        "{checked:?}"
-    );
+    let parts = "has etcd's cluster ID, revision, hash, authentication, listeners as of";
+    assert_eq!(checked.iter().filter(|it| it.contains(parts)).count(), style.size(), "{checked:?}");
     assert_eq!(members(&site), listed);
     site.apis().iter().for_each(|api| api.put_until_acked("each member", b"serves"));
     if style == Style::Bitnami {

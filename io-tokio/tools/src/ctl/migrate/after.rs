@@ -34,10 +34,10 @@ impl Check<'_> {
                     .into(),
             ]);
         };
-        if record.is_done {
-            return Ok(Vec::new());
-        }
-        let compared = self.compare_all(&mut record).await;
+        let compared = match record.is_done {
+            true => self.check_still_there(&record).map(|()| Vec::new()),
+            false => self.compare_all(&mut record).await,
+        };
         let path = record.path().display().to_string();
         let saved = record.save();
         let mut lines =
@@ -81,6 +81,18 @@ impl Check<'_> {
         Ok(((answer.hash, answer.compact_revision), newest))
     }
 
+    /// After the migration anything may change, but the cluster's revision never falls.
+    fn check_still_there(&self, record: &Record) -> Result<(), String> {
+        let statuses = self.survey.members.iter().filter_map(|member| member.status.as_ref());
+        match statuses.map(|status| status.revision).max() {
+            Some(revision) if revision < record.revision => Err(format!(
+                "the cluster has revision {revision}, but etcd had {}: {WRONG_DATA}",
+                record.revision
+            )),
+            _ => Ok(()),
+        }
+    }
+
     async fn compare_all(&self, record: &mut Record) -> Result<Vec<String>, String> {
         let Survey { cluster, members, .. } = self.survey;
         if *cluster != record.cluster {
@@ -107,12 +119,11 @@ impl Check<'_> {
     }
 
     /// Both outcomes are the rest of a sentence that begins with the member.
-    async fn compare(&self, member: &Seen, record: &Record) -> Result<String, String> {
+    async fn compare(&self, member: &Seen, record: &mut Record) -> Result<String, String> {
         let mut parts = vec![("cluster ID", true)];
         if !member.is_learner {
-            let revision = self.compare_revision(member, record).await?;
             parts.push(("revision", true));
-            parts.push(("hash", self.compare_hash(member, revision, record).await?));
+            parts.push(("hash", self.compare_keys(member, record).await?));
             let is_auth_on = member.status.as_ref().and_then(|status| status.is_auth_on);
             parts.push(("authentication", compare_auth(is_auth_on, record.is_auth_on)?));
         }
@@ -124,48 +135,66 @@ impl Check<'_> {
             let names = parts.iter().filter(|part| part.1 == is_compared).map(|part| part.0);
             names.collect::<Vec<_>>().join(", ")
         };
+        let equal = format!("has etcd's {} as of revision {}", list(true), record.revision);
         Ok(match list(false).as_str() {
-            "" => format!("has etcd's {}", list(true)),
-            rest => format!("has etcd's {}; not compared here: {rest}", list(true)),
+            "" => equal,
+            rest => format!("{equal}; not compared here: {rest}"),
         })
     }
 
-    /// Returns the member's revision.
-    async fn compare_revision(&self, member: &Seen, record: &Record) -> Result<i64, String> {
+    /// Returns whether the hashes were compared. Clients can raise the revision of wrong data and
+    /// compact it, so a member that has once had such data needs more than its revision.
+    async fn compare_keys(&self, member: &Seen, record: &mut Record) -> Result<bool, String> {
+        let revision = self.revision_of(member).await?;
+        if revision < record.revision {
+            record.doubted.insert(member.id);
+            let before = record.revision;
+            return Err(format!("has revision {revision}, but etcd had {before}: {WRONG_DATA}"));
+        }
+        match self.has_equal_hash(member, revision, record).await? {
+            Some(true) => Ok(true),
+            Some(false) => {
+                record.doubted.insert(member.id);
+                Err(format!("has other keys than etcd had: {WRONG_DATA}"))
+            }
+            None if record.doubted.contains(&member.id) => Err(format!(
+                "had other data than etcd at an earlier run, and its hash cannot be compared any \
+                 more. Unless you have done so since, {WRONG_DATA}"
+            )),
+            None => Ok(false),
+        }
+    }
+
+    async fn revision_of(&self, member: &Seen) -> Result<i64, String> {
         let at = self.client.at(&member.url);
         let silent = |error: CallError| format!("does not answer: {error}");
         // The record may be newer than the survey.
         let barrier = MemberListRequest { linearizable: true };
         at.send_once(Some(ANSWER_MAX), &barrier).await.map_err(silent)?;
         let status = at.send_once(Some(ANSWER_MAX), &StatusRequest {}).await.map_err(silent)?;
-        let revision = status.header.map_or(0, |header| header.revision);
-        if revision >= record.revision {
-            return Ok(revision);
-        }
-        Err(format!("has revision {revision}, but etcd had {}: {WRONG_DATA}", record.revision))
+        Ok(status.header.map_or(0, |header| header.revision))
     }
 
-    /// Returns whether the hashes can be compared, which a compaction in between prevents.
-    async fn compare_hash(
+    /// Returns `None` if the hashes cannot be compared, as after a compaction in between.
+    async fn has_equal_hash(
         &self,
         member: &Seen,
         newest: i64,
         record: &Record,
-    ) -> Result<bool, String> {
-        let Some((expected, compaction)) = record.hash else { return Ok(false) };
+    ) -> Result<Option<bool>, String> {
+        let Some((expected, compaction)) = record.hash else { return Ok(None) };
         // Only the newest hash can be had if all history is compacted.
         let is_newest = newest == record.revision;
         for asked in [record.revision].into_iter().chain(is_newest.then_some(0)) {
             match self.hash_of(member, asked).await {
                 Ok((_, now)) if asked == 0 && now != newest => {}
                 Ok(((_, other), _)) if other != compaction => {}
-                Ok(((hash, _), _)) if hash == expected => return Ok(true),
-                Ok(_) => return Err(format!("has other keys than etcd had: {WRONG_DATA}")),
+                Ok(((hash, _), _)) => return Ok(Some(hash == expected)),
                 Err(CallError::Refused(status)) if status.code() == Code::OutOfRange => {}
                 Err(error) => return Err(format!("gave no hash: {error}")),
             }
         }
-        Ok(false)
+        Ok(None)
     }
 }
 

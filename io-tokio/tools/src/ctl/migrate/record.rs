@@ -24,7 +24,10 @@ pub(super) struct Record {
     pub(super) members: BTreeMap<u64, OldMember>,
     /// The members that run Quorate, and have passed the check.
     pub(super) checked: BTreeSet<u64>,
-    /// Whether all members have, so that later changes are no faults of the migration.
+    /// The members that have failed it. They pass only by an equal hash.
+    #[serde(default)]
+    pub(super) doubted: BTreeSet<u64>,
+    /// Whether all members have passed, so that later changes are no faults of the migration.
     pub(super) is_done: bool,
 }
 

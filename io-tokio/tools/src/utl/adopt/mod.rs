@@ -78,8 +78,11 @@ pub(super) fn adopt(
     );
     match data_dir {
         Some(data_dir) if data_dir.join("member").exists() && !unfinished::is_in(data_dir) => {
-            let text =
-                format!("{} holds a member already; set another --data-dir", data_dir.display());
+            let text = format!(
+                "{} holds a member already, which lacks all that etcd has written since; set \
+                 another --data-dir",
+                data_dir.display()
+            );
             return Err(about(Failure::new(text)));
         }
         Some(data_dir) => write(data_dir, found, &access).map_err(about)?,
@@ -205,6 +208,13 @@ fn in_place(etcd_dir: &Path, found: InitialData, access: &Access) -> Result<(), 
     let (member, kept) = (etcd_dir.join("member"), etcd_dir.join(KEPT));
     if kept.exists() {
         return Err(Failure::new(format!("{} exists; move it away first", kept.display())));
+    }
+    if member.is_symlink() {
+        return Err(Failure::new(format!(
+            "{} is a link, and the new data would not be on its disk; let --data-dir name a new \
+             directory there",
+            member.display()
+        )));
     }
     let draft = etcd_dir.join(DRAFT);
     if draft.exists() {

@@ -68,8 +68,9 @@ pub(super) fn directories(local: &Local, flags: &Flags) -> Vec<Row> {
         );
     }
     let device = |path: &str| local.identify(&named.join(path)).map(|(device, _)| device);
-    if device("member") != device("") {
-        let row = row(format!("{dir}/member is on another disk, where adopt cannot replace it"));
+    if device("member") != device("") || local.locate(&named).join("member").is_symlink() {
+        let row =
+            row(format!("{dir}/member is a link or another disk, which adopt cannot replace"));
         rows.push(row.then("give adopt and Quorate a new --data-dir on that disk"));
     }
     if !flags.wal_dir.is_empty() {
