@@ -12,6 +12,7 @@ use quorate_proto::etcdserverpb::{HashKvRequest, MemberListRequest, StatusReques
 use tonic::Code;
 
 use super::Program;
+use super::flags::LIMITS;
 use super::process::{self, Local};
 use super::record::{OldMember, Record};
 use super::survey::{ANSWER_MAX, Seen, Survey};
@@ -129,6 +130,7 @@ impl Check<'_> {
         }
         if let Some(old) = record.members.get(&member.id) {
             compare_place(member, old)?;
+            compare_limits(member, old)?;
             parts.push(("listeners", compare_listeners(member.local.as_ref(), old)?));
         }
         let list = |is_compared: bool| {
@@ -204,6 +206,8 @@ fn note_member(old: &mut OldMember, member: &Seen) {
     old.is_learner = member.is_learner;
     old.peer_urls = member.peer_urls.iter().cloned().collect();
     old.client_urls = member.client_urls.iter().cloned().collect();
+    let limit = |flag: &str| Some((flag.to_owned(), member.flags.number(flag)?));
+    old.limits.extend(LIMITS.into_iter().filter_map(limit));
     if let Some(local) = &member.local {
         old.listeners = Some(local.listeners.clone());
         old.needs_certificates = needs_certificates(local);
@@ -240,6 +244,15 @@ fn compare_place(member: &Seen, old: &OldMember) -> Result<(), String> {
         if parsed(&mut urls.iter()) != parsed(&mut before.iter()) {
             let (urls, before) = (urls.join(", "), process::list(before));
             return Err(format!("is known at {urls}, but etcd was at {before}: {remedy}"));
+        }
+    }
+    Ok(())
+}
+
+fn compare_limits(member: &Seen, old: &OldMember) -> Result<(), String> {
+    for (flag, before) in &old.limits {
+        if let Some(now) = member.flags.number(flag).filter(|now| now < before) {
+            return Err(format!("has --{flag}={now}, but etcd had {before}: give it that value"));
         }
     }
     Ok(())

@@ -35,7 +35,10 @@ const TOKENS: &str = "auth-token";
 const CERTIFICATES: &str = "client-cert-auth";
 pub(super) const QUOTA: &str = "quota-backend-bytes";
 /// Limits that a new member must not lower.
-const LIMITS: [&str; 3] = [QUOTA, "max-request-bytes", "max-txn-ops"];
+pub(super) const LIMITS: [&str; 3] = [QUOTA, "max-request-bytes", "max-txn-ops"];
+/// Settings that are not compared, but that a new member should have, too.
+const ADVISED: [&str; 3] =
+    ["heartbeat-interval", "auto-compaction-mode", "auto-compaction-retention"];
 /// No flag: the number of members that `--initial-cluster` names.
 pub(super) const INITIAL_MEMBERS: &str = "initial-members";
 
@@ -76,6 +79,10 @@ impl Flags {
     fn add_hidden(&mut self, etcd: Option<&Local>) {
         let Some(Ok(cli::Review { flags, .. })) = etcd.map(Local::review) else { return };
         let all = Self::parse(vec![
+            format!("--{TIMEOUT}={}", flags.election_timeout),
+            format!("--heartbeat-interval={}", flags.heartbeat_interval),
+            format!("--auto-compaction-mode={}", flags.auto_compaction_mode),
+            format!("--auto-compaction-retention={}", flags.auto_compaction_retention),
             format!("--max-request-bytes={}", flags.max_request_bytes),
             format!("--max-txn-ops={}", flags.max_txn_ops),
             format!("--{CERTIFICATES}={}", flags.client_cert_auth),
@@ -92,7 +99,7 @@ impl Flags {
         if argument(&words, "config-file").is_some() {
             return flags;
         }
-        for flag in [TIMEOUT, LEARNERS, CERTIFICATES].into_iter().chain(LIMITS) {
+        for flag in carried() {
             if let Some(value) = argument(&words, flag) {
                 flags.set(flag, value);
             }
@@ -134,13 +141,17 @@ impl Flags {
         cli::parse(&self.words, []).map(drop).map_err(|error| error.text)
     }
 
-    /// The compared flags, as a new member needs them.
+    /// The flags that a new member needs.
     pub(super) fn to_arguments(&self) -> String {
-        let flags = [TIMEOUT, LEARNERS, CERTIFICATES].into_iter().chain(LIMITS);
-        let shown = flags.filter_map(|flag| Some(format!("--{flag}={}", self.text(flag)?)));
+        let shown = carried().filter_map(|flag| Some(format!("--{flag}={}", self.text(flag)?)));
         let tokens = self.tokens.as_ref().map(|options| format!("--{TOKENS}={options}"));
         shown.chain(tokens).collect::<Vec<_>>().join(" ")
     }
+}
+
+/// The flags whose values a new member takes over as they are.
+fn carried() -> impl Iterator<Item = &'static str> {
+    [TIMEOUT, LEARNERS, CERTIFICATES].into_iter().chain(LIMITS).chain(ADVISED)
 }
 
 /// Reads a command line as Go does: one or two dashes, and the last value counts.

@@ -36,6 +36,9 @@ pub(super) struct OldMember {
     pub(super) is_learner: bool,
     pub(super) peer_urls: BTreeSet<String>,
     pub(super) client_urls: BTreeSet<String>,
+    /// Its quota and its bounds of requests, by the names of their flags.
+    #[serde(default)]
+    pub(super) limits: BTreeMap<String, u64>,
     /// These two are known only on its own machine.
     pub(super) listeners: Option<BTreeSet<String>>,
     pub(super) needs_certificates: Option<bool>,
