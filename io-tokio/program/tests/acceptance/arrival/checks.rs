@@ -91,6 +91,8 @@ fn member_that_differs_from_etcd_does_not_count_as_done() {
     let adopted = ("data-dir", text(&adopted));
     restart(&mut site, &[adopted, ("listen-metrics-urls", &format!("http://{}", free_addr()))]);
     site.refusal(IN_PLACE, "m0 listens on");
+    restart(&mut site, &[adopted, ("max-txn-ops", "64")]);
+    site.refusal(IN_PLACE, "m0 has --max-txn-ops=64, but etcd had 128");
     restart(&mut site, &[adopted]);
     site.ctl("user add root:word");
     site.ctl("auth enable");
@@ -183,10 +185,13 @@ fn old_etcd_whose_history_is_all_compacted_is_compared() {
 fn new_member_is_compared_with_the_variables_of_etcd() {
     let mut site = Site::prepare(Style::Debian, 7);
     site.cluster.members[0].replace_flag("max-txn-ops", "512");
+    site.cluster.members[0].replace_flag("auto-compaction-retention", "8");
     site.cluster.start_all();
     let mut new = site.cluster.prepare_joiner(1);
     let added = site.ctl(&format!("migrate --name m1 --peer-urls {} --do", new.peer_url()));
-    assert!(added.contains("--max-txn-ops=512"), "{added}");
+    for flag in ["--max-txn-ops=512", "--election-timeout=", "--auto-compaction-retention=8"] {
+        assert!(added.contains(flag), "{added}");
+    }
     new.join(&site.cluster.members);
     new.start();
     site.refusal("migrate --do", "--max-txn-ops is 128 on m1 and 512 on m0");

@@ -230,14 +230,14 @@ fn adopt_command(member: &Seen) -> String {
     };
     let found = member.local.as_ref().and_then(before::directories_to_adopt);
     let (data_dir, wal_dir) = found.unwrap_or_else(shown);
-    match wal_dir.as_os_str().is_empty() {
-        true => format!("quorate utl adopt {}", shell_word(&data_dir)),
-        false => format!(
-            "quorate utl adopt {} --wal-dir {}",
-            shell_word(&data_dir),
-            shell_word(&wal_dir)
-        ),
+    let mut command = format!("quorate utl adopt {}", shell_word(&data_dir));
+    if !wal_dir.as_os_str().is_empty() {
+        command += &format!(" --wal-dir {}", shell_word(&wal_dir));
     }
+    if member.local.is_some() && data_dir.join("member").is_symlink() {
+        command += " --data-dir NEW-DIR";
+    }
+    command
 }
 
 /// Quotes a path for a shell, unless it is one plain word.
