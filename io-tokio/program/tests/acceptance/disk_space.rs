@@ -155,8 +155,9 @@ fn one_full_disk_is_tolerated_and_two_refuse_writes() {
         lag() > 20
     });
     let free = disks[full].free_bytes();
+    // It gets these later while its disk is still low, so they must fit into its log and store.
     for n in 0..60 {
-        apis[other].put("k", noise(n, 250_000)).expect("the others go on");
+        apis[other].put("k", noise(n, 120_000)).expect("the others go on");
     }
     assert!(disks[full].free_bytes() + 5 * MIB > free && lag() > 50);
     let refused = apis[full].put("k", vec![1]).expect_err("what it would never hear of");

@@ -90,7 +90,7 @@ fn every_kind_of_call_is_forwarded_to_secured_cluster() {
     direct.run(&["auth", "enable"]);
     let by_proxy = Ctl::find(&cluster).at(with_scheme(proxy.addr));
     let refused = by_proxy.fail(&["get", "a"]);
-    assert!(refused.contains("etcdserver: user name is empty"), "{refused}");
+    assert!(refused.contains("etcdserver: permission denied"), "{refused}");
     assert_eq!(by_proxy.run(&["get", "a", "--user=root:secret"]), "a\n1\n");
 }
 
