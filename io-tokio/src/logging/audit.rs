@@ -99,7 +99,7 @@ impl AuditLog {
     ) -> io::Result<Self> {
         let mut output = Output::open(&settings.output, Some(settings.rotation))?;
         output.on_failed_rotation = |error| {
-            warn!(%error, "the audit log is not rotated, and grows; let this user write its folder");
+            warn!(%error, "the audit log grows without rotation; let this user write its folder");
         };
         let show = |prefixes: &[Vec<u8>]| list(prefixes.iter().map(|it| escape(it) + "*"));
         info!(
