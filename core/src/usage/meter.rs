@@ -52,7 +52,7 @@ struct Pending {
     leases: BTreeMap<LeaseId, u64>,
 }
 
-/// What an admitted call holds of one meter.
+/// The part of one meter that is set aside for an admitted call.
 #[derive(Debug)]
 pub(super) struct Share {
     pub(super) meter: u64,

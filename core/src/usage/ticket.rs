@@ -1,4 +1,4 @@
-//! What a shell holds of one call while the [`Limiter`](super::Limiter) knows it.
+//! A shell keeps a ticket for each call that the [`Limiter`](super::Limiter) knows.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -36,7 +36,7 @@ pub struct Ticket {
     pub(super) waits_at: Option<u64>,
     /// Its turn at each meter for which it has waited.
     pub(super) turns: Vec<(u64, Turn)>,
-    /// What it holds of each meter, once it is admitted.
+    /// The call's share of each meter, once the call is admitted.
     pub(super) shares: Vec<Share>,
 }
 
@@ -76,7 +76,7 @@ impl Ticket {
     }
 }
 
-/// What the limits say to a call.
+/// The decision of the limits on one call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// It is served.

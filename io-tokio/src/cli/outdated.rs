@@ -40,7 +40,7 @@ const OTHERS: [(&str, &str); 16] = [
 pub struct Outdated {
     /// Its name, as it is written there.
     pub name: String,
-    /// What to do.
+    /// The change that the operator should make.
     pub advice: String,
 }
 

@@ -1,4 +1,4 @@
-//! What the cluster did in the last hour, so that the charts are filled when a page opens.
+//! Keeps the cluster's activity of the last hour, so that the charts are filled when a page opens.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -47,7 +47,7 @@ async fn refusals(members: &MemberPoll, services: &Services) -> BTreeMap<String,
     enforced.collect()
 }
 
-/// What happened between two readings.
+/// The cluster's activity between two readings.
 #[derive(Debug, Default, PartialEq)]
 struct Sample {
     /// Per second, as are reads and events.

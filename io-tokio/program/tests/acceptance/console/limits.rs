@@ -1,4 +1,4 @@
-//! What the console says when limits refuse calls: those of clients, and its own.
+//! The console says when limits refuse calls: those of clients, and its own.
 
 use std::net::SocketAddr;
 use std::time::Duration;
