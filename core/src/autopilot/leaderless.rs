@@ -36,6 +36,7 @@ pub(super) enum Advice {
     AwaitData,
     MostAnswer,
     AwaitFounders,
+    FewHaveData,
     StartVoters { labels: Vec<String> },
     StartHolder { label: String },
     Recover { name: String },
@@ -144,10 +145,10 @@ impl Findings<'_> {
         }
         let labels: Vec<String> =
             absent.into_iter().filter(|voter| !self.is_lost(voter)).map(label).collect();
-        if labels.is_empty() {
-            return Advice::AwaitFounders;
+        if !labels.is_empty() {
+            return Advice::StartVoters { labels };
         }
-        Advice::StartVoters { labels }
+        if self.source.has_begun() { Advice::FewHaveData } else { Advice::AwaitFounders }
     }
 
     fn advice_after_loss(&self) -> Advice {
@@ -237,6 +238,11 @@ impl fmt::Display for Advice {
                  disks, that each reaches the others, and that proxies pass the header Upgrade"
             ),
             Self::AwaitFounders => write!(f, "waits for its other founders"),
+            Self::FewHaveData => write!(
+                f,
+                "waits for a leader, but the voters with usable data are no majority. If that \
+                 lasts, and no disk can come back, run `quorate ctl cluster recover --force`"
+            ),
             Self::StartVoters { labels } => write!(
                 f,
                 "waits for a leader, which needs most voters. Start {}, or repair the connection. \

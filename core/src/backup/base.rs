@@ -57,6 +57,11 @@ impl BaseWriter {
         (0..self.number).map(|number| self.name(number, number + 1 == self.number)).collect()
     }
 
+    /// The name of its first part, once it is finished and if it has more than one.
+    pub(super) fn first_of_several(&self) -> Option<Name> {
+        (self.is_finished() && self.number > 1).then(|| self.name(0, false))
+    }
+
     /// Reads the next part, which ends with the row that reaches `bytes_aim`.
     pub(super) fn next_part(&mut self, bytes_aim: u64) -> Result<(Name, Body), StorageFault> {
         let (mut rows, mut bytes, mut next) = (Vec::new(), 0, None);

@@ -250,6 +250,12 @@ impl Chain {
     pub(super) fn on_done(&mut self, now: Time, outcome: UpkeepOutcome, is_failing: bool) {
         match outcome {
             UpkeepOutcome::Part(Ok(writer)) => self.on_part(now, writer),
+            // Its first part is gone, so only a new base can help.
+            UpkeepOutcome::Part(Err(Fault::Damaged(..))) => {
+                self.writer = None;
+                self.is_base_wanted = true;
+                self.pause_until = now + RETRY;
+            }
             UpkeepOutcome::Part(Err(fault)) => {
                 if self.has_failed_too_often(now, "write a base", fault) {
                     self.writer = None;

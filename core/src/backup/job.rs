@@ -159,6 +159,13 @@ impl Upkeep {
 
 fn put_part(bucket: &dyn Bucket, mut writer: BaseWriter, bytes: u64) -> Result<BaseWriter, Fault> {
     let (name, body) = writer.next_part(bytes).map_err(|fault| Fault::Unavailable(fault.what))?;
+    // Another leader deletes the parts of a base that has paused for long. A last part without them
+    // would look like damage. Other faults mean nothing here: credentials may allow only writes.
+    if let Some(first) = writer.first_of_several()
+        && let Err(missing @ Fault::Damaged(..)) = bucket.get_one(&first)
+    {
+        return Err(missing);
+    }
     writer.stored_bytes += bucket.put(&name, &body.encode_to_vec())?;
     Ok(writer)
 }
@@ -175,7 +182,7 @@ mod tests {
 
     impl BucketRead for Sink {
         fn get(&self, _: Vec<Name>) -> Bodies {
-            unreachable!("a base only writes")
+            Box::new([Err(Fault::Unavailable("it may only write".into()))].into_iter())
         }
     }
 

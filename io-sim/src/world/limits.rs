@@ -7,7 +7,7 @@
 //! No limit keeps a fault away, and none excuses a panic. All that clients saw before the crossing
 //! is still checked. The operator's [remedy](super::remedies) ends the excuse.
 
-use quorate_core::ids::MemberId;
+use quorate_core::ids::{MemberId, Term};
 use quorate_core::time::Time;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::MessageType;
@@ -140,7 +140,12 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Whether lost disks and machines leave no majority: of the newest voters, or of those that
     /// a voter with the longest log knows.
     pub(super) fn has_lost_majority(&self) -> bool {
-        let is_whole = |node: &usize| self.is_inside(*node) && !self.lacks_data(*node);
+        let has_entry_of_leader = |node: usize| self.nodes[node].disk.log.last_term() > Term(1);
+        let has_begun = (0..self.nodes.len()).any(has_entry_of_leader);
+        let is_late_founder = |node: usize| has_begun && !has_entry_of_leader(node);
+        let is_whole = |node: &usize| {
+            self.is_inside(*node) && !self.lacks_data(*node) && !is_late_founder(*node)
+        };
         let whole = |members: &[pb::Member]| -> Vec<usize> {
             let voters = members.iter().filter(|member| !member.is_learner);
             voters.filter_map(|it| self.machine_of(MemberId(it.id))).filter(is_whole).collect()

@@ -12,6 +12,9 @@ use super::plan::Shape;
 /// Time in which all clients must be served, and all watchers catch up, in nanoseconds.
 pub(crate) const TIMEOUT: u64 = 60 * SECOND;
 
+/// The pause after a step of a compaction, in nanoseconds.
+const COMPACTION_STEP: u64 = 5 * MILLISECOND / 2;
+
 /// More time for compactions of one record a step: a large history takes them minutes.
 #[derive(Debug, Default)]
 pub(crate) struct CompactionGrace {
@@ -22,10 +25,12 @@ pub(crate) struct CompactionGrace {
 }
 
 impl CompactionGrace {
-    /// Starts the time anew if the number of records in unfinished stores has changed.
+    /// Starts the time anew if the number of records in unfinished stores has changed. A compaction
+    /// may hash and then pass all of them before it removes the next one.
     pub(crate) fn note(&mut self, now: u64, left: u64) {
         if left != self.left {
-            (self.left, self.until) = (left, now + TIMEOUT);
+            self.left = left;
+            self.until = now + TIMEOUT + 2 * left * COMPACTION_STEP;
         }
     }
 

@@ -65,6 +65,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             ReplicaOutput::Note(note) => {
                 self.tell_note(member, &note);
                 self.follow_fitness(node, &note);
+                self.twins.follow(node, &note);
                 if let Some(input) = Input::of_note(&note) {
                     self.turn_life(node, Some(input));
                 }

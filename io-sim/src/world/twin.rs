@@ -30,7 +30,7 @@ use std::mem::discriminant;
 use std::sync::Arc;
 
 use quorate_core::ids::{RequestId, StreamId, Term};
-use quorate_core::member::{ReplicaInput, StateInput, ToReplica, ToState};
+use quorate_core::member::{Note, ReplicaInput, StateInput, ToReplica, ToState};
 use quorate_core::storage::{EntryKind, LogContents};
 use quorate_core::time::Duration;
 
@@ -72,6 +72,8 @@ struct Inputs {
     of_replica: Vec<ReplicaInput>,
     /// The change of members that the replica has got and not answered, as during a handover.
     open_change: Option<(RequestId, Term)>,
+    /// Whether the replica refuses a leader of another history. A twin would first have to meet it.
+    has_met_other_history: bool,
 }
 
 impl Twins {
@@ -107,6 +109,11 @@ impl Twins {
             newest.retain(|it| discriminant(it) != discriminant(input));
             newest.push(input.clone());
         }
+    }
+
+    /// Follows a note of a member's replica.
+    pub(super) fn follow(&mut self, node: usize, note: &Note) {
+        self.inputs_of(node).has_met_other_history |= matches!(note, Note::OtherHistory { .. });
     }
 
     /// Notes an input of a member's state.
@@ -264,7 +271,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         pair.rest(rng.below(2) as usize, Duration::from_nanos(longest_wait))?;
         pair.compare_memory(meant)?;
         pair.compare_service(&inputs, meant)?;
-        if is_behind {
+        if is_behind || inputs.has_met_other_history {
             return Ok(());
         }
         replicas::compare(pair, &member.config, log_end, &inputs.of_replica, meant, rng)

@@ -86,8 +86,6 @@ const MEANT: &[&str] = &[
     "replica.node.recovery.has_met_data",
     "replica.node.recovery.lost_in",
     "replica.node.recovery.requests",
-    // Only the running replica has met a leader of another history. Its next append shows it again.
-    "replica.parted_logs.leaders",
     // The twin starts from the store's newest entry, and from the log's last cut that is synced.
     "replica.stored",
     "replica.snapshot",

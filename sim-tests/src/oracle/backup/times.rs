@@ -3,14 +3,14 @@
 //! | Result | Is right if |
 //! |---|---|
 //! | a state | a leader had it then, and no healthy leader had another |
-//! | an uncertain state | a segment was lost, and the warning includes the state of a leader |
+//! | an uncertain state | a segment was lost or merged, and the warning includes the state of a leader |
 //! | a state with a warning | it has all that a leader had at the named time, a moment before |
 //! | several states | the time has occurred several times |
 //! | a refusal | no leader was healthy then, or the state of one is not in the bucket |
 
 use std::ops::RangeInclusive;
 
-use quorate_core::backup::{HEARTBEAT_GRACE_MS, History, Inventory, NotFound, Point, Wanted};
+use quorate_core::backup::{HEARTBEAT_GRACE_MS, History, Inventory, Name, NotFound, Point, Wanted};
 use quorate_core::rng::sample;
 use quorate_io_sim::world::bucket::Objects;
 use quorate_io_sim::world::restores::{Restored, restore};
@@ -78,8 +78,9 @@ pub(super) fn check(
         if answer.is_ok() && moments.len() < 2 && restored.len() < RESTORED_MAX {
             match restore(&bucket, &loaded.contents, wanted, History::Kept) {
                 Ok(state) => restored.push(state),
-                // Such an object can also end a period earlier.
-                Err(NotFound::Unknown(..)) if is_harmed && !moments.iter().any(Moment::is_due) => {}
+                // Such an object can also end a period earlier, or lead to a later leader's copy.
+                Err(NotFound::Unknown(..) | NotFound::Uncovered)
+                    if is_harmed && !moments.iter().any(Moment::is_due) => {}
                 Err(why) => return Err(format!("the restore of {wanted:?} fails: {why:?}")),
             }
         }
@@ -94,6 +95,22 @@ impl Loaded {
         let Ok((point, Some(until))) = answer else { return false };
         let first = self.contents.heartbeats.first().map(|it| it.first.position);
         first.is_some_and(|first| first <= point.position) && until + HEARTBEAT_GRACE_MS < time_ms
+    }
+
+    /// Whether a span has `entry` from a later leader, because other segments do not lead to it.
+    /// They were lost with a disk, or were merged with those of a leader without a heartbeat.
+    fn has_only_later_copy(&self, stretch: &Stretch, entry: u64) -> bool {
+        let entries =
+            |name: &Name| name.after().map(|after| after.index + 1..=name.last.position.index);
+        let has = |name: &Name, index| entries(name).is_some_and(|it| it.contains(&index));
+        let own_last = stretch.applied.last().map_or(0, |(_, index)| *index);
+        let used = self.spans().flat_map(|span| &span.segments).map(|segment| segment.name);
+        let mut copies = used.filter(|name| has(name, entry) && name.index() > own_last);
+        copies.any(|copy| {
+            let others = || self.contents.objects.iter().filter(|other| other.name != copy);
+            let mut way = entries(&copy).into_iter().flatten().take_while(|index| *index <= entry);
+            way.any(|index| !others().any(|other| has(&other.name, index)))
+        })
     }
 
     fn find(&self, objects: &Objects, wanted: Wanted) -> Answer {
@@ -118,8 +135,9 @@ fn moments(
             loaded.spans().any(|it| it.first().position.index <= first && next <= end(it));
         // After a loss, the span may have only the next leader's copy, which has other times.
         let is_taken_over = |later: &&Stretch| later.applied[0].1 < next;
+        let may_lack_own = is_harmed || loaded.has_only_later_copy(stretch, next);
         let is_covered =
-            is_covered && !(is_harmed && stretches[number + 1..].iter().any(is_taken_over));
+            is_covered && !(may_lack_own && stretches[number + 1..].iter().any(is_taken_over));
         let found = is_covered.then(|| loaded.find(objects, Wanted::Entry(*entries.end())));
         let revision = found.and_then(Result::ok).map(|(point, _)| point.revision);
         let is_healthy = |it: &RangeInclusive<u64>| {
@@ -130,13 +148,15 @@ fn moments(
     stretches.iter().enumerate().filter_map(moment).collect()
 }
 
-/// Whether the bucket lacks the leaders' own times, and a leader had a state between these two.
+/// Whether the bucket lacks the times of a leader that had a state between these two, and no other
+/// leader has vouched for the time.
 fn is_rightly_uncertain((first, last): (Point, Point), moments: &[Moment]) -> bool {
     let is_named = |moment: &Moment| {
         first.position.index <= *moment.entries.end()
             && *moment.entries.start() <= last.position.index
     };
-    moments.iter().all(|moment| moment.revision.is_none()) && moments.iter().any(is_named)
+    let mut lacking = moments.iter().filter(|moment| moment.revision.is_none());
+    lacking.any(is_named) && !moments.iter().any(Moment::is_due)
 }
 
 fn is_right(answer: &Answer, moments: &[Moment], stretches: &[&Stretch], time_ms: u64) -> bool {
@@ -208,7 +228,9 @@ mod tests {
         let ends = (point, Point { position: Position { index: 6, digest: 0 }, ..point });
         assert!(is_rightly_uncertain(ends, &[lost(4), lost(6)]));
         assert!(!is_rightly_uncertain(ends, &[lost(4), lost(7)]));
-        assert!(!is_rightly_uncertain(ends, &[lost(4), moment(6)]));
+        assert!(!is_rightly_uncertain(ends, &[lost(6), moment(7)]));
+        assert!(!is_rightly_uncertain(ends, &[lost(4), failing(6)]));
+        assert!(is_rightly_uncertain(ends, &[lost(6), failing(7)]));
         assert!(!is_right(&found, &[lost(4), lost(6)], &[], 0));
         assert!(!is_right(&found, &[lost(6), lost(7)], &[], 0));
     }

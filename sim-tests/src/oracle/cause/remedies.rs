@@ -14,7 +14,7 @@ use quorate_core::ids::{LogIndex, MemberId};
 use quorate_core::time::{Duration, Time};
 use quorate_io_sim::world::observe::{Observation, Sent};
 use quorate_io_sim::world::shell_observation::ShellObservation;
-use quorate_proto::raftpb::MessageType;
+use quorate_proto::raftpb::MessageType::{MsgApp, MsgHeartbeat, MsgPreVote, MsgSnap};
 
 use super::Checked;
 use super::table::{AGREEMENT_MAX, Effect, HUNG_LEADER_MAX, Span};
@@ -41,7 +41,7 @@ pub(super) struct Remedies {
 impl Remedies {
     pub(super) fn follow(&mut self, now: Time, seen: &Observation) {
         match seen {
-            Observation::Sent(Sent { kind: MessageType::MsgPreVote, .. }) => {
+            Observation::Sent(Sent { kind: MsgPreVote, .. }) => {
                 self.votes_asked_at = now;
             }
             Observation::Stopped { member, .. } => _ = self.members.remove(member),
@@ -61,7 +61,7 @@ impl Remedies {
     pub(super) fn follow_shell(&mut self, truth: &Truth, now: Time, seen: &ShellObservation<'_>) {
         let ShellObservation::Took(Sent { from, to, kind, .. }) = *seen else { return };
         let member = self.members.entry(to).or_default();
-        let is_leaders = matches!(kind, MessageType::MsgApp | MessageType::MsgHeartbeat)
+        let is_leaders = matches!(kind, MsgApp | MsgHeartbeat | MsgSnap)
             || truth.members.get(&to).is_some_and(|it| it.role.leader == Some(from));
         let Some((then, true)) = member.heard.insert(from, (now, is_leaders)) else { return };
         // After a longer silence, etcd would have replaced that leader as well.
