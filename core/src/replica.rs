@@ -287,6 +287,11 @@ impl Replica {
         }
         if self.node.has_member(from) {
             self.heard.insert(from, self.now);
+            let is_answer =
+                matches!(message.r#type(), MessageType::MsgAppResp | MessageType::MsgHeartbeatResp);
+            if is_answer && self.role.is_leader {
+                self.leadership.answered.insert(from, self.now);
+            }
         }
         if self.asks_vote_in_vain(&message) || self.intercept(from, &message) {
             return;

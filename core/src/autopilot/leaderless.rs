@@ -190,7 +190,9 @@ impl Findings<'_> {
         if may_return && force == Force::No {
             return refuse();
         }
-        if let Some(newest) = self.newest().filter(|newest| newest.member != self.own.member) {
+        // A copy of this member has its ID, too.
+        let is_other = |it: &&Profile| it.member != self.own.member || it.url != self.own.url;
+        if let Some(newest) = self.newest().filter(is_other) {
             return Err(format!("recover {}, whose data is at least as new", newest.name));
         }
         self.answers().try_for_each(|other| self.check_nothing_given_up(other))
@@ -241,7 +243,7 @@ impl fmt::Display for Advice {
             Self::FewHaveData => write!(
                 f,
                 "waits for a leader, but the voters with usable data are no majority. If that \
-                 lasts, and no disk can come back, run `quorate ctl cluster recover --force`"
+                 lasts, read their logs, and the manual's page about a lost majority"
             ),
             Self::StartVoters { labels } => write!(
                 f,

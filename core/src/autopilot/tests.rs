@@ -204,25 +204,6 @@ fn member_says_what_it_finds_at_each_address() {
     }
 }
 
-#[test]
-fn member_advises_a_recovery_if_one_voter_is_emptied_and_another_never_had_data() {
-    let mut machine = led_by(None, Duration::ZERO);
-    let listed = |id, url: &str| pb::Member { id, peer_ur_ls: vec![url.into()], ..<_>::default() };
-    machine.observe(Arc::new(Facts {
-        cluster: ClusterId(1),
-        member: MemberId(1),
-        role: Role { term: Term(2), leader: None, is_leader: false },
-        members: [listed(1, "a"), listed(2, "b"), listed(3, "c")].into(),
-        is_published: true,
-        ..Facts::default()
-    }));
-    let at = |url: &str, member| Profile { url: url.into(), member, has_join: true, ..running(1) };
-    let emptied = Profile { name: "new".into(), is_open: false, ..at("b", 4) };
-    let late_founder = Profile { founds: 1, leader: 0, ..at("c", 3) };
-    let words = last_words(machine, &[emptied, late_founder]);
-    assert!(words.contains("no majority") && words.contains("recover --force"), "{words}");
-}
-
 /// The roster or the change of the first step of a leader at `url`, whose members 2 and up answer
 /// at `b`, `c` and so on. Its roster has the members 1 to 3, and their number as its size.
 fn first_step(url: &str, voters: u8, resize: Option<u32>, reached: &str) -> Option<String> {
@@ -359,6 +340,7 @@ fn recovery_is_advised_only_if_empty_machines_answer_for_most_voters() {
         let findings = leaderless::Findings { own, source: own, contacts: &contacts };
         let advice = format!("{}", findings.advice());
         assert_eq!(advice.contains("recover"), is_advised, "{replies:?}");
+        assert!(!advice.contains("founders"), "a cluster that has begun {advice}");
         let allowed =
             [Force::No, Force::OverNewerData].map(|it| findings.check_recovery(it).is_ok());
         assert_eq!(allowed, [is_advised, may_be_forced], "{replies:?}");

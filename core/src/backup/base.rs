@@ -11,6 +11,11 @@ use super::name::{Kind, Name, Point, Timeline};
 use crate::error::StorageFault;
 use crate::storage::{StateRead, Table};
 
+/// The size of parts doubles after so many, at most [`DOUBLINGS_MAX`] times. A survey keeps only the
+/// newest parts of a long list, and would replace a base with more parts again and again.
+const PARTS_OF_ONE_SIZE: u32 = 2_048;
+const DOUBLINGS_MAX: u32 = 5;
+
 /// A base that is being written. A copy makes the same next part, so a part can be sent again.
 #[derive(Clone, Debug)]
 pub(super) struct BaseWriter {
@@ -62,8 +67,11 @@ impl BaseWriter {
         (self.is_finished() && self.number > 1).then(|| self.name(0, false))
     }
 
-    /// Reads the next part, which ends with the row that reaches `bytes_aim`.
-    pub(super) fn next_part(&mut self, bytes_aim: u64) -> Result<(Name, Body), StorageFault> {
+    /// Reads the next part, which ends with the row that reaches its size. The first parts have
+    /// the size `first_aim`.
+    pub(super) fn next_part(&mut self, first_aim: u64) -> Result<(Name, Body), StorageFault> {
+        let doublings = (self.number / PARTS_OF_ONE_SIZE).min(DOUBLINGS_MAX);
+        let bytes_aim = first_aim.saturating_mul(1 << doublings);
         let (mut rows, mut bytes, mut next) = (Vec::new(), 0, None);
         while let Some(&table) = self.tables.last() {
             self.snapshot.scan(table, &self.from, &[], &mut |key, value| {

@@ -174,7 +174,9 @@ fn put_part(bucket: &dyn Bucket, mut writer: BaseWriter, bytes: u64) -> Result<B
 mod tests {
     use super::*;
     use crate::backup::bucket::{Bodies, BucketRead};
+    use crate::backup::change::Row;
     use crate::backup::name::{Point, Timeline};
+    use crate::backup::survey::WINDOW;
     use crate::storage::{Rows, Table, Write};
 
     /// A bucket in which every object takes ten bytes.
@@ -198,6 +200,24 @@ mod tests {
         fn delete(&self, _: &[Name]) -> Result<(), Fault> {
             unreachable!("a base only writes")
         }
+    }
+
+    #[test]
+    fn large_base_has_fewer_parts_than_a_survey_keeps() {
+        let row = |number: u32| Write {
+            table: Table::Key,
+            key: number.to_be_bytes().to_vec().into(),
+            value: Some("v".into()),
+        };
+        let mut rows = Rows::default();
+        rows.write(&Vec::from_iter((0..20_000).map(row)));
+        let row_bytes = Row { table: 0, key: "four".into(), value: Some("v".into()) }.bytes();
+        let mut writer =
+            BaseWriter::new(Arc::new(rows), Timeline::default(), Point::default(), 0, false);
+        while !writer.is_finished() {
+            writer = put_part(&Sink, writer, row_bytes).unwrap();
+        }
+        assert!(writer.names().len() < WINDOW, "{} parts", writer.names().len());
     }
 
     #[test]

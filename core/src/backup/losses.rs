@@ -77,9 +77,11 @@ fn has_loss(
         if heartbeat.uploaded.iter().any(is_missing) {
             return true;
         }
-        // Earlier releases name no uploads. A leader closes a gap of its own within its period.
+        // Earlier releases name no uploads and no owner. Today's leaders name none if they have
+        // given up all their segments. A leader closes a gap of its own within its period.
+        let is_earlier_release = heartbeat.uploaded.is_empty() && !heartbeat.owner.is_known();
         let period = heartbeat.first.position.index..heartbeat.last.position.index;
-        let is_period_whole = heartbeat.uploaded.is_empty() && period.end < gap.end;
+        let is_period_whole = is_earlier_release && period.end < gap.end;
         if is_period_whole && is_missing(&period) {
             return true;
         }

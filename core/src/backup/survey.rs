@@ -20,7 +20,7 @@ use super::{losses, merge, retention};
 use crate::time::Duration;
 
 /// The objects of one kind that are kept at each end of a list that is three times as long.
-const WINDOW: usize = 8_192;
+pub(super) const WINDOW: usize = 8_192;
 /// The longest time between surveys, between two readings of an object, and between bases.
 const SURVEY_INTERVAL_MAX: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(86_400);

@@ -448,13 +448,13 @@ impl Node {
     }
 
     /// The most up-to-date active voter. The crate forgets who is active at the very tick at which
-    /// a handover fails, so `is_heard` counts, too.
-    pub(crate) fn successor(&self, is_heard: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+    /// a handover fails, so `has_answered` counts, too.
+    pub(crate) fn successor(&self, has_answered: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let raft = &self.node.raft;
         let voters = raft.prs().conf().voters();
         let others = raft.prs().iter().filter(|&(&id, _)| id != raft.id && voters.contains(id));
         let rank = |&(&id, progress): &(&u64, &::raft::Progress)| {
-            let activity = (progress.recent_active, is_heard(MemberId(id)));
+            let activity = (progress.recent_active, has_answered(MemberId(id)));
             (activity, progress.matched, core::cmp::Reverse(id))
         };
         others.max_by_key(rank).map(|(&id, _)| MemberId(id))

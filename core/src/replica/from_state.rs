@@ -81,6 +81,7 @@ impl Replica {
         }
         self.end_batches();
         self.heard.retain(|member, _| self.node.has_member(*member));
+        self.leadership.answered.retain(|member, _| self.node.has_member(*member));
         self.announce_role(effect.gave_up);
         if effect.is_removed {
             crate::probe!("member applied its own removal");

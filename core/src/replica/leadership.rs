@@ -1,5 +1,6 @@
 //! Leadership as operators see it: why it moves, and who does not answer while nobody leads.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::Replica;
@@ -24,6 +25,8 @@ pub(super) struct Leadership {
     pub(super) election_ends: Option<Time>,
     /// Ticks since the last message of the leader that this member follows.
     pub(super) silent_ticks: u32,
+    /// When each follower last answered this leader. One that only sends may not hear it.
+    pub(super) answered: BTreeMap<MemberId, Time>,
 }
 
 /// There is no leader, or it cannot be reached.
@@ -43,6 +46,7 @@ impl Leadership {
             absence: None,
             election_ends: None,
             silent_ticks: 0,
+            answered: BTreeMap::new(),
         }
     }
 }
@@ -52,7 +56,7 @@ impl Replica {
     pub(super) fn hand_over(&mut self, to: Option<MemberId>, why: &'static str) -> bool {
         let is_chosen = to.is_none();
         let to = to.or_else(|| self.priorities.as_ref()?.successor(self.now));
-        let to = to.or_else(|| self.node.successor(|member| self.has_heard(member)));
+        let to = to.or_else(|| self.node.successor(|member| self.has_answered(member)));
         self.end_batches();
         let before = self.node.transferee();
         let has_begun = to.is_some_and(|to| self.node.transfer_leader(to));
@@ -108,6 +112,7 @@ impl Replica {
     /// Notes a change of the role; `why` is the reason, if this member decided it.
     pub(super) fn note_role(&mut self, before: Role, why: &'static str) {
         let role = self.role;
+        self.leadership.answered.clear();
         let handover = self.leadership.handover.take().filter(|_| role.term > before.term);
         if before.is_leader {
             let has_lost_quorum = role.term == before.term && why.is_empty();
@@ -194,6 +199,12 @@ impl Replica {
         let is_voter = self.node.is_voter(self.leadership.own);
         let has_quorum = !is_voter || self.node.is_quorum_with(&answering);
         self.outputs.push_back(ReplicaOutput::Note(Note::NoLeader { silent, has_quorum }));
+    }
+
+    /// Whether that follower has answered within an election timeout.
+    fn has_answered(&self, member: MemberId) -> bool {
+        let answered_at = self.leadership.answered.get(&member);
+        answered_at.is_some_and(|at| self.now.since(*at) < self.election_timeout)
     }
 
     /// Whether that member was heard from within an election timeout.

@@ -88,6 +88,8 @@ pub struct World<F: Factory, O> {
     pub(super) founder_emptied_for: Option<u64>,
     /// Whether a disk or a machine was taken away without a look at the quorum.
     pub(super) has_risked_quorum: bool,
+    /// The members that the last recovery could not remove, because its survivor did not know them.
+    pub(super) unknown_to_survivor: Vec<MemberId>,
     /// Whether a member was restored from a snapshot beside the others.
     pub(super) has_restored: bool,
     /// The first limit that the run has crossed since its last remedy, and when.
@@ -172,6 +174,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             losses: BTreeMap::new(),
             founder_emptied_for: None,
             has_risked_quorum: false,
+            unknown_to_survivor: Vec::new(),
             has_restored: false,
             crossed: None,
             is_excused: false,

@@ -30,6 +30,7 @@ use super::plan::{Plan, Setup};
 use super::rng::{Purpose, Rng};
 use super::shell_observation::ShellObservation;
 use super::strays::Stray;
+use super::wrong_requests;
 use bad_days::Staging;
 use size::Wanted;
 use steps::Knowledge;
@@ -262,6 +263,11 @@ impl<F: Factory, O: Observer> World<F, O> {
             && self.nodes[node].host.is_starting()
         {
             self.switch_off(node, 0);
+        }
+        if self.phase != Phase::Faults
+            && let Some(removal) = wrong_requests::undo(&self.member_list.members)
+        {
+            self.order(removal);
         }
         self.confirm_requests();
         self.ask_for_status(node);

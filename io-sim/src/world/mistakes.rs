@@ -112,6 +112,11 @@ impl<F: Factory, O: Observer> World<F, O> {
             if has_moved && self.nodes.iter().any(is_copy) {
                 self.cross(Limit::Copy);
             }
+            let has_returned =
+                |it: &Node<F>| it.is_up() && self.unknown_to_survivor.contains(&it.config.member);
+            if self.nodes.iter().any(has_returned) {
+                self.cross(Limit::Rollback);
+            }
             let what = format!("member {id} has its cluster's history, but stops: {advice}");
             self.object(Verdict::Crash, "history", what);
         }

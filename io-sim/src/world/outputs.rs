@@ -65,7 +65,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             ReplicaOutput::Note(note) => {
                 self.tell_note(member, &note);
                 self.follow_fitness(node, &note);
-                self.twins.follow(node, &note);
+                let has_one_history = self.nodes[node].is_member() && self.crossed.is_none();
+                self.twins.follow(node, &note, has_one_history);
                 if let Some(input) = Input::of_note(&note) {
                     self.turn_life(node, Some(input));
                 }

@@ -12,7 +12,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use quorate_core::ids::LogIndex;
+use quorate_core::ids::{LogIndex, MemberId};
 use quorate_core::life::recovery::{Attempt, Force, Refusal, Step};
 use quorate_core::output::Persist;
 use quorate_core::recovery::{Replay, Revisions};
@@ -164,6 +164,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.commits.note_raise(replay.view.kv().revision().get(), now_ms);
         self.check_raised(additions.revision);
         self.begin_history(node, held, members);
+        let facts = replay.view.facts();
+        let is_known = |id: &MemberId| {
+            facts.removed.contains(id) || facts.members.iter().any(|it| it.id == id.get())
+        };
+        let ids = self.nodes.iter().map(|it| it.config.member).filter(|id| *id != MemberId(0));
+        self.unknown_to_survivor = ids.filter(|id| !is_known(id)).collect();
         self.start_after(node, RESTART);
         Ok(())
     }
@@ -182,6 +188,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         (self.crossed, self.is_excused, self.needs_remedy) = (None, false, false);
         (self.has_risked_quorum, self.has_restored) = (false, false);
         self.losses.clear();
+        self.unknown_to_survivor.clear();
         self.clients.operator.unconfirmed.clear();
         self.join.iter_mut().for_each(super::join::Join::forget_confirmations);
         if self.phase != Phase::Faults {

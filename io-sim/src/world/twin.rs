@@ -72,8 +72,8 @@ struct Inputs {
     of_replica: Vec<ReplicaInput>,
     /// The change of members that the replica has got and not answered, as during a handover.
     open_change: Option<(RequestId, Term)>,
-    /// Whether the replica refuses a leader of another history. A twin would first have to meet it.
-    has_met_other_history: bool,
+    /// Whether the replica acts on something that a twin would first have to hear from a leader.
+    knows_from_leader: bool,
 }
 
 impl Twins {
@@ -111,9 +111,14 @@ impl Twins {
         }
     }
 
-    /// Follows a note of a member's replica.
-    pub(super) fn follow(&mut self, node: usize, note: &Note) {
-        self.inputs_of(node).has_met_other_history |= matches!(note, Note::OtherHistory { .. });
+    /// Follows a note of a member's replica. Only within one history can the world tell when a
+    /// member has all data again.
+    pub(super) fn follow(&mut self, node: usize, note: &Note, has_one_history: bool) {
+        self.inputs_of(node).knows_from_leader |= match note {
+            Note::OtherHistory { .. } => true,
+            Note::DataLost { .. } => !has_one_history,
+            _ => false,
+        };
     }
 
     /// Notes an input of a member's state.
@@ -271,7 +276,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         pair.rest(rng.below(2) as usize, Duration::from_nanos(longest_wait))?;
         pair.compare_memory(meant)?;
         pair.compare_service(&inputs, meant)?;
-        if is_behind || inputs.has_met_other_history {
+        if is_behind || inputs.knows_from_leader {
             return Ok(());
         }
         replicas::compare(pair, &member.config, log_end, &inputs.of_replica, meant, rng)

@@ -1,4 +1,5 @@
-//! Administrative requests that must be refused. A race may make one valid; it does no harm then.
+//! Administrative requests that must be refused. A race may make one valid. It does no harm then,
+//! or the operator undoes it.
 
 use quorate_core::ids::MemberId;
 use quorate_core::input::MemberAddition;
@@ -12,6 +13,8 @@ use super::rng::Rng;
 
 /// An ID that no member has.
 const NOBODY: u64 = 0xdead;
+/// A URL that no machine has.
+const NOWHERE: &str = "http://nobody:2380";
 
 /// A wrong request for the cluster in this view. `call` is its number.
 pub(super) fn draw(view: &View, call: u64, rng: &mut Rng) -> Option<Request> {
@@ -29,11 +32,11 @@ pub(super) fn draw(view: &View, call: u64, rng: &mut Rng) -> Option<Request> {
         0 | 1 => Request::MemberPromote(pb::MemberPromoteRequest { id: unknown }),
         2 => Request::MemberRemove(pb::MemberRemoveRequest { id: unknown }),
         3 if one != other => update(one.id, [&one.peer_ur_ls[..], &other.peer_ur_ls].concat()),
-        3 | 4 => update(unknown, vec!["http://nobody:2380".into()]),
+        3 | 4 => update(unknown, vec![NOWHERE.into()]),
         5 if members.len() > 2 => {
             // The view may be old: one of its members may be gone, but not all.
             let taken = members.iter().flat_map(|member| member.peer_ur_ls.clone());
-            let peer_ur_ls = ["http://nobody:2380".into()].into_iter().chain(taken).collect();
+            let peer_ur_ls = [NOWHERE.into()].into_iter().chain(taken).collect();
             let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
             Request::MemberAdd(MemberAddition { id: MemberId(NOBODY + call), request })
         }
@@ -41,6 +44,12 @@ pub(super) fn draw(view: &View, call: u64, rng: &mut Rng) -> Option<Request> {
         7 => Request::MoveLeader(pb::MoveLeaderRequest { target_id: one.id }),
         _ => Request::Auth(Box::new(about_users(call, rng))),
     })
+}
+
+/// Removes a member that was added by mistake. Its URLs were free, and keep machines from joining.
+pub(super) fn undo(members: &[pb::Member]) -> Option<Request> {
+    let mistaken = members.iter().find(|it| it.peer_ur_ls.iter().any(|url| url == NOWHERE))?;
+    Some(Request::MemberRemove(pb::MemberRemoveRequest { id: mistaken.id }))
 }
 
 fn about_users(call: u64, rng: &mut Rng) -> pb::InternalRaftRequest {

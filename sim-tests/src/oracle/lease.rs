@@ -33,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 use quorate_core::ids::{LogIndex, MemberId, Term};
-use quorate_core::member::ApplyRules;
+use quorate_core::member::{ApplyRules, StateInput};
 use quorate_core::storage::{Entry, EntryKind};
 use quorate_core::time::{Duration, Time};
 use quorate_core::{Request, Response, Role};
@@ -42,6 +42,7 @@ use quorate_io_sim::world::observe::{
 };
 use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::etcdserverpb as pb;
+use quorate_proto::peer::{Ask, ask::Question};
 
 use self::beside_etcd::BesideEtcd;
 use self::overdue::KeptTime;
@@ -140,6 +141,8 @@ pub struct Lease {
     unapplied: Vec<(LogIndex, i64)>,
     asked: BTreeMap<CallId, LeaseCall>,
     grants: BTreeMap<CallId, Time>,
+    /// The forwarded renewals that have arrived, by the member and the ID of its question.
+    forwarded: BTreeSet<(MemberId, u64)>,
     roles: BTreeMap<MemberId, Role>,
     leadership: Option<Leadership>,
     /// The first entry of the leader's term.
@@ -340,6 +343,17 @@ impl Lease {
         Err(format!("lease {lease} of {ttl} s ended {lived} ms after its last renewal's call"))
     }
 
+    /// A clogged connection can deliver a renewal long after its client has given up.
+    fn note_forwarded(&mut self, at: Time, from: MemberId, ask: &Ask) {
+        if let Some(Question::KeepAlive(renewal)) = &ask.question
+            && self.forwarded.insert((from, ask.id))
+            && !self.is_being_renewed(renewal.id)
+            && let Some(life) = self.lives.get_mut(&renewal.id)
+        {
+            life.renewed = life.renewed.max(at + LINGER);
+        }
+    }
+
     fn is_being_renewed(&self, lease: i64) -> bool {
         self.asked.values().any(|asked| asked.renews && asked.lease == lease)
     }
@@ -520,6 +534,8 @@ impl Observer for Lease {
             self.note_etcd_renewal(at, term);
         } else if let ShellObservation::Configured(config) = seen {
             self.kept_time = KeptTime::of(config);
+        } else if let ShellObservation::Fed { input: StateInput::Ask { from, ask }, .. } = seen {
+            self.note_forwarded(at, *from, ask);
         }
         Ok(())
     }

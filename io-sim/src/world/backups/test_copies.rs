@@ -43,7 +43,7 @@ impl Backups {
         copy.backup.as_mut()?.set_owner(owner);
         // A bucket without the cluster's heartbeats does not say whose it is.
         let original = Timeline { id: facts.timeline, key: settings.key };
-        self.objects.heartbeats(original).iter().find(|(name, _)| name.index > 0)?;
+        self.objects.heartbeats(original).iter().find(|(name, _)| name.number > 0)?;
         copy.lead();
         for tick in 0..TICKS {
             copy.put(format!("test {tick}"));

@@ -64,8 +64,10 @@ impl Remedies {
         let is_leaders = matches!(kind, MsgApp | MsgHeartbeat | MsgSnap)
             || truth.members.get(&to).is_some_and(|it| it.role.leader == Some(from));
         let Some((then, true)) = member.heard.insert(from, (now, is_leaders)) else { return };
-        // After a longer silence, etcd would have replaced that leader as well.
-        if now.since(then) < truth.timers.longest(Span::Elections(2)) {
+        // After a longer silence, etcd would have replaced that leader as well. A member that has
+        // paused may not know how long the silence was.
+        let has_paused = truth.at(to, Effect::Candidacy) > then;
+        if has_paused || now.since(then) < truth.timers.longest(Span::Elections(2)) {
             member.silence_max = member.silence_max.max(now.since(then));
         }
     }

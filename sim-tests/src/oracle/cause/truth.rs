@@ -234,7 +234,10 @@ impl Truth {
 
     fn follow_role(&mut self, now: Time, id: MemberId, role: Role) {
         self.member(id).role = role;
-        if role.is_leader && role.term >= self.leadership.0.term {
+        // Voters that were rolled back use their terms again.
+        let is_newest = role.term >= self.leadership.0.term
+            || self.leader.is_none() && self.members.values().all(|it| it.role.term <= role.term);
+        if role.is_leader && is_newest {
             (self.leader, self.leadership) = (Some(id), (role, now));
         } else if self.leader == Some(id) {
             (self.leader, self.leadership.1) = (None, now);
