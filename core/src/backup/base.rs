@@ -11,8 +11,8 @@ use super::name::{Kind, Name, Point, Timeline};
 use crate::error::StorageFault;
 use crate::storage::{StateRead, Table};
 
-/// The size of parts doubles after so many, at most [`DOUBLINGS_MAX`] times. A survey keeps only the
-/// newest parts of a long list, and would replace a base with more parts again and again.
+/// The size of parts doubles after so many, at most [`DOUBLINGS_MAX`] times. A survey keeps only
+/// the newest parts of a long list, and would replace a base with more parts again and again.
 const PARTS_OF_ONE_SIZE: u32 = 2_048;
 const DOUBLINGS_MAX: u32 = 5;
 

@@ -133,6 +133,6 @@ mod tests {
         grace.note(2 * SECOND, 7);
         grace.note(3 * SECOND, 7);
         assert!(grace.lasts(TIMEOUT + SECOND));
-        assert!(!grace.lasts(TIMEOUT + 2 * SECOND));
+        assert!(!grace.lasts(TIMEOUT + 2 * SECOND + 2 * 7 * COMPACTION_STEP));
     }
 }

@@ -32,17 +32,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
+use quorate_core::Role;
 use quorate_core::ids::{LogIndex, MemberId, Term};
 use quorate_core::member::{ApplyRules, StateInput};
 use quorate_core::storage::{Entry, EntryKind};
 use quorate_core::time::{Duration, Time};
-use quorate_core::{Request, Response, Role};
-use quorate_io_sim::world::observe::{
-    CallId, Observation, Observer, Operation, Outcome, Violation,
-};
+use quorate_io_sim::world::observe::{CallId, Observation, Observer, Violation};
 use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::etcdserverpb as pb;
-use quorate_proto::peer::{Ask, ask::Question};
 
 use self::beside_etcd::BesideEtcd;
 use self::overdue::KeptTime;
@@ -51,9 +48,6 @@ use super::wrong;
 use crate::model::{Judged, LEASE_TTL_MAX};
 
 const NAME: &str = "lease";
-/// Time for which a renewal may still take effect after its client gave up, or after another copy
-/// of the member's question to the leader was answered.
-const LINGER: Duration = Duration::from_secs(12);
 /// Maximum time from a lease's end to its revoke, lost proposals included, while entries commit.
 const WORK: Duration = Duration::from_secs(10);
 /// The part of `WORK` that does not grow with the election timeout, after a revoke was refused.
@@ -242,50 +236,6 @@ impl Lease {
         self.roles.get(&member).filter(|role| role.is_leader).map(|role| role.term)
     }
 
-    fn note_called(&mut self, at: Time, call: CallId, of: MemberId, operation: &Operation) {
-        let (lease, renews) = match operation {
-            Operation::Request(Request::LeaseKeepAlive(ask)) => (ask.id, true),
-            Operation::Request(Request::LeaseTimeToLive(ask)) => (ask.id, false),
-            Operation::Request(Request::LeaseGrant(_)) => {
-                self.grants.insert(call, at);
-                return;
-            }
-            _ => return,
-        };
-        let living = self.lives.get(&lease).filter(|life| !life.is_over);
-        let life = living.map(|life| (life.number, life.promised));
-        let of = (of, self.led_by(of));
-        self.asked.insert(call, LeaseCall { lease, at, life, renews, of });
-    }
-
-    fn check_returned(&mut self, at: Time, call: CallId, outcome: &Outcome) -> Result<(), String> {
-        if let Some(called) = self.grants.remove(&call) {
-            return match outcome {
-                Outcome::Response(Response::LeaseGrant(grant)) => self.promise(grant.id, called),
-                _ => Ok(()),
-            };
-        }
-        let Some(asked) = self.asked.remove(&call) else { return Ok(()) };
-        if asked.renews {
-            let (member, led) = asked.of;
-            let is_over =
-                *outcome != Outcome::Unknown && led.is_some() && self.led_by(member) == led;
-            let last = if is_over { at } else { at + LINGER };
-            if let Some(life) = self.lives.get_mut(&asked.lease) {
-                life.renewed = life.renewed.max(last);
-            }
-        }
-        match outcome {
-            Outcome::Response(Response::LeaseKeepAlive(answer)) if answer.ttl > 0 => {
-                self.check_renewal(&asked, answer)
-            }
-            Outcome::Response(Response::LeaseTimeToLive(answer)) => {
-                self.check_time_to_live(at, &asked, answer)
-            }
-            _ => Ok(()),
-        }
-    }
-
     fn check_renewal(
         &mut self,
         asked: &LeaseCall,
@@ -341,17 +291,6 @@ impl Lease {
         }
         let (ttl, lived) = (life.ttl.as_secs(), ended.since(promised).as_millis());
         Err(format!("lease {lease} of {ttl} s ended {lived} ms after its last renewal's call"))
-    }
-
-    /// A clogged connection can deliver a renewal long after its client has given up.
-    fn note_forwarded(&mut self, at: Time, from: MemberId, ask: &Ask) {
-        if let Some(Question::KeepAlive(renewal)) = &ask.question
-            && self.forwarded.insert((from, ask.id))
-            && !self.is_being_renewed(renewal.id)
-            && let Some(life) = self.lives.get_mut(&renewal.id)
-        {
-            life.renewed = life.renewed.max(at + LINGER);
-        }
     }
 
     fn is_being_renewed(&self, lease: i64) -> bool {
@@ -596,6 +535,7 @@ impl Observer for Lease {
 }
 
 mod beside_etcd;
+mod calls;
 mod overdue;
 #[cfg(test)]
 mod tests;

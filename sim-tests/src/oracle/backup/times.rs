@@ -3,7 +3,7 @@
 //! | Result | Is right if |
 //! |---|---|
 //! | a state | a leader had it then, and no healthy leader had another |
-//! | an uncertain state | a segment was lost or merged, and the warning includes the state of a leader |
+//! | an uncertain state | a segment was lost or merged, and the warning has a leader's state |
 //! | a state with a warning | it has all that a leader had at the named time, a moment before |
 //! | several states | the time has occurred several times |
 //! | a refusal | no leader was healthy then, or the state of one is not in the bucket |

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use quorate_core::error::Refusal;
 use quorate_core::ids::RequestId;
-use quorate_io_sim::world::observe::ClientId;
+use quorate_core::{Request, Response};
+use quorate_io_sim::world::observe::{ClientId, Operation, Outcome};
 
 use super::*;
 use crate::oracle::tests::{applied, entry, leads};

@@ -1,0 +1,81 @@
+//! Follows the calls of clients about leases, and notes until when each may renew one.
+
+use quorate_core::ids::MemberId;
+use quorate_core::time::{Duration, Time};
+use quorate_core::{Request, Response};
+use quorate_io_sim::world::observe::{CallId, Operation, Outcome};
+use quorate_proto::peer::{Ask, ask::Question};
+
+use super::{Lease, LeaseCall};
+
+/// Time for which a renewal may still take effect after its client gave up, or after another copy
+/// of the member's question to the leader was answered.
+const LINGER: Duration = Duration::from_secs(12);
+
+impl Lease {
+    pub(super) fn note_called(
+        &mut self,
+        at: Time,
+        call: CallId,
+        of: MemberId,
+        operation: &Operation,
+    ) {
+        let (lease, renews) = match operation {
+            Operation::Request(Request::LeaseKeepAlive(ask)) => (ask.id, true),
+            Operation::Request(Request::LeaseTimeToLive(ask)) => (ask.id, false),
+            Operation::Request(Request::LeaseGrant(_)) => {
+                self.grants.insert(call, at);
+                return;
+            }
+            _ => return,
+        };
+        let living = self.lives.get(&lease).filter(|life| !life.is_over);
+        let life = living.map(|life| (life.number, life.promised));
+        let of = (of, self.led_by(of));
+        self.asked.insert(call, LeaseCall { lease, at, life, renews, of });
+    }
+
+    pub(super) fn check_returned(
+        &mut self,
+        at: Time,
+        call: CallId,
+        outcome: &Outcome,
+    ) -> Result<(), String> {
+        if let Some(called) = self.grants.remove(&call) {
+            return match outcome {
+                Outcome::Response(Response::LeaseGrant(grant)) => self.promise(grant.id, called),
+                _ => Ok(()),
+            };
+        }
+        let Some(asked) = self.asked.remove(&call) else { return Ok(()) };
+        if asked.renews {
+            let (member, led) = asked.of;
+            let is_over =
+                *outcome != Outcome::Unknown && led.is_some() && self.led_by(member) == led;
+            let last = if is_over { at } else { at + LINGER };
+            if let Some(life) = self.lives.get_mut(&asked.lease) {
+                life.renewed = life.renewed.max(last);
+            }
+        }
+        match outcome {
+            Outcome::Response(Response::LeaseKeepAlive(answer)) if answer.ttl > 0 => {
+                self.check_renewal(&asked, answer)
+            }
+            Outcome::Response(Response::LeaseTimeToLive(answer)) => {
+                self.check_time_to_live(at, &asked, answer)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A clogged connection can deliver a renewal long after its client has given up.
+    pub(super) fn note_forwarded(&mut self, at: Time, from: MemberId, ask: &Ask) {
+        if let Some(Question::KeepAlive(renewal)) = &ask.question
+            && self.forwarded.insert((from, ask.id))
+            && !self.is_being_renewed(renewal.id)
+            && let Some(life) = self.lives.get_mut(&renewal.id)
+        {
+            life.renewed = life.renewed.max(at + LINGER);
+        }
+    }
+}
