@@ -42,7 +42,7 @@ pub(crate) use restorer::Restorer;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorate_core::config::Peer;
@@ -52,6 +52,7 @@ use quorate_core::start::Start;
 
 use crate::address::{Address, Url};
 use crate::cli::settings::Settings;
+use crate::resolver;
 use crate::transport::Dialer;
 use crate::transport::peers::SharedLife;
 
@@ -261,7 +262,7 @@ fn first_missing(wanted: &[Url], present: &[Url]) -> Option<String> {
 
 fn resolve(url: &Url) -> Option<SocketAddr> {
     match &url.place {
-        Address::Port { host, port } => (host.as_str(), *port).to_socket_addrs().ok()?.min(),
+        Address::Port { host, port } => resolver::look_up(host, *port).ok()?.into_iter().min(),
         Address::File(_) => None,
     }
 }

@@ -92,6 +92,7 @@ pub mod recording;
 mod released;
 #[doc(hidden)]
 pub mod renamed;
+mod resolver;
 #[doc(hidden)]
 pub mod secrets;
 #[doc(hidden)]

@@ -3,6 +3,10 @@
 //!
 //! See etcd v3.7.1 `server/etcdmain/etcd.go`
 
+#[cfg(feature = "internal")]
+pub mod first_process;
+#[cfg(not(feature = "internal"))]
+mod first_process;
 mod other_signals;
 
 use std::cell::Cell;
@@ -168,9 +172,12 @@ pub struct Signals {
 impl Signals {
     /// Replaces the default action of both signals. Must be called within a runtime.
     pub fn new() -> io::Result<Self> {
+        let catch = |kind: SignalKind| {
+            signal(kind).inspect(|_| first_process::note_caught(kind.as_raw_value()))
+        };
         Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
+            terminate: catch(SignalKind::terminate())?,
+            interrupt: catch(SignalKind::interrupt())?,
         })
     }
 

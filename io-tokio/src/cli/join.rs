@@ -1,6 +1,6 @@
 //! Reads `--join`, and derives from it the name and the URLs that the flags leave open.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use quorate_core::autopilot::{self, VOTERS_MAX};
@@ -10,6 +10,7 @@ use super::parse::CliError;
 use super::security::list;
 use super::table::Flags;
 use crate::address::{Address, Url, parse_urls};
+use crate::resolver;
 
 const PEER_PORT: u16 = 2380;
 /// Most addresses in `--join`.
@@ -36,7 +37,7 @@ pub(super) fn complete(
     called: Called,
 ) -> Result<(Flags, autopilot::Settings), CliError> {
     let resolve = |host: &str| -> Vec<IpAddr> {
-        (host, 0).to_socket_addrs().into_iter().flatten().map(|it| it.ip()).collect()
+        resolver::look_up(host, 0).into_iter().flatten().map(|it| it.ip()).collect()
     };
     let hostname = dns_lookup::get_hostname().unwrap_or_default();
     let machine = Machine { hostname, resolve: &resolve, source: &source };

@@ -2,13 +2,15 @@
 //!
 //! See etcd v3.7.1 `client/pkg/transport/listener_tls.go` (checkCertSAN)
 
-use std::net::{IpAddr, ToSocketAddrs as _};
+use std::net::IpAddr;
 use std::path::Path;
 
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::{CertificateError, Error};
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
+
+use crate::resolver;
 
 /// The common name in a certificate; the last one if there are several, as in Go.
 pub fn common_name(cert: &CertificateDer<'_>) -> Option<String> {
@@ -90,8 +92,8 @@ pub fn check_address(cert: &CertificateDer<'_>, from: IpAddr) -> Result<(), Stri
 }
 
 fn is_at(name: &str, address: IpAddr) -> bool {
-    let found = (name, 0).to_socket_addrs();
-    !name.starts_with("*.") && found.is_ok_and(|mut all| all.any(|one| one.ip() == address))
+    let found = resolver::look_up(name, 0);
+    !name.starts_with("*.") && found.is_ok_and(|all| all.iter().any(|one| one.ip() == address))
 }
 
 /// Whether a reverse lookup of the address gives one of the names, which may be wildcards.

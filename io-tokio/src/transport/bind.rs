@@ -13,7 +13,7 @@
 pub use crate::renamed::in_transport_bind::*;
 
 use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -28,6 +28,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use super::capacity::BACKLOG;
 use super::handshake::ConnectionPolicy;
 use crate::address::Address;
+use crate::resolver;
 
 /// Silence after which a client's host is probed, and the interval between probes, as in etcd.
 const KEEPALIVE: Duration = Duration::from_secs(30);
@@ -132,7 +133,7 @@ fn bind_port(host: &str, port: u16) -> io::Result<net::TcpListener> {
             }
         });
     }
-    let mut addresses: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
+    let mut addresses = resolver::look_up(host, port)?;
     addresses.sort_by_key(SocketAddr::is_ipv6);
     let mut bound = Err(ErrorKind::AddrNotAvailable.into());
     for address in addresses {

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
@@ -21,6 +21,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::mutex::Mutex;
+use crate::resolver;
 
 /// The time after which the next address is tried as well.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -84,10 +85,10 @@ async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 /// Asks the system's resolver, and keeps the result also if the caller has given up.
 fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAddr>> {
     let name = (host, port);
-    let found = name.to_socket_addrs();
+    let found = resolver::look_up(&name.0, port);
     let mut results = RESULTS.lock();
     results.retain(|other, last| *other != name && last.at.elapsed() < RESULT_AGE_MAX);
-    let addresses: Vec<SocketAddr> = found?.collect();
+    let addresses = found?;
     if results.len() < RESULTS_MAX {
         results.insert(name, Resolved { at: Instant::now(), addresses: addresses.clone() });
     }

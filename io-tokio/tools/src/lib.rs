@@ -40,6 +40,7 @@ mod backup;
 mod completion;
 pub mod ctl;
 mod dev;
+mod entry_point;
 mod member_rows;
 mod past;
 #[doc(hidden)]
@@ -58,6 +59,7 @@ use std::process::ExitCode;
 
 use quorate_io_tokio::cli::Called;
 use quorate_io_tokio::client::internal::set_user_agent;
+use quorate_io_tokio::process::first_process;
 use quorate_tools_base::{client, command_line};
 
 use command_line::Failure;
@@ -69,6 +71,10 @@ pub fn main() -> Option<ExitCode> {
     let mut words = std::env::args_os();
     let program = words.next().unwrap_or_default().to_string_lossy().into_owned();
     let words: Vec<OsString> = words.collect();
+    first_process::end_by_signals();
+    if let Some(code) = entry_point::main(&program, &words) {
+        return Some(code);
+    }
     if let Some(words) = ctl::called(&program, &words) {
         set_user_agent("quorate-ctl");
         return Some(ctl::main(&words));

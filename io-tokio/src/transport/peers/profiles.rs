@@ -17,6 +17,7 @@ use super::SharedLife;
 use super::member_page::{ANSWER_MAX, proxy_failure};
 use super::protocol::Reason;
 use crate::address::{Address, Url};
+use crate::resolver;
 use crate::transport::Dialer;
 use crate::transport::dial::send_request;
 
@@ -89,12 +90,13 @@ async fn ask_all(dialer: &Dialer, url: &str, body: &Bytes) -> Result<Vec<Reply>,
 async fn resolve(place: &Address) -> Result<Vec<Address>, String> {
     let Address::Port { host, port } = place else { return Ok(vec![place.clone()]) };
     // No timeout here: the lookup would go on, and the next one would take another thread.
-    let found = tokio::net::lookup_host((host.as_str(), *port)).await.map_err(|error| {
+    let found = tokio::net::lookup_host((host.as_str(), *port)).await;
+    let found = resolver::or_loopback(host, *port, found).map_err(|error| {
         let error = error.to_string();
         let cause = error.trim_start_matches("failed to lookup address information: ");
         format!("the name {host} does not resolve ({cause}); check its spelling, and DNS")
     })?;
-    let ips: BTreeSet<_> = found.map(|address| address.ip()).collect();
+    let ips: BTreeSet<_> = found.iter().map(std::net::SocketAddr::ip).collect();
     let addresses = ips.into_iter().map(|ip| Address::Port { host: ip.to_string(), port: *port });
     Ok(addresses.take(ADDRESSES_MAX).collect())
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::future::poll_fn;
 use std::task::Poll;
 
+use quorate_io_tokio::process::first_process;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Failure;
@@ -29,6 +30,7 @@ impl Ended {
     /// Also catches this signal.
     pub fn and(mut self, kind: SignalKind) -> Result<Self, Failure> {
         self.0.push((kind, signal(kind).map_err(|error| Failure::new(error.to_string()))?));
+        first_process::note_caught(kind.as_raw_value());
         Ok(self)
     }
 

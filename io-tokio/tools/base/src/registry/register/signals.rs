@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal as _};
 use std::task::Poll;
 
+use quorate_io_tokio::process::first_process;
 use rustix::process::Signal;
 use rustix_libc_wrappers::process::SignalExt as _;
 use tokio::signal::unix::{self, SignalKind};
@@ -62,6 +63,7 @@ impl Signals {
     pub(super) fn add(&mut self, signal: Signal) {
         // An emulator may reserve a signal, which then keeps its default action.
         if let Ok(caught) = unix::signal(SignalKind::from_raw(signal.as_raw())) {
+            first_process::note_caught(signal.as_raw());
             self.0.push((signal, caught));
         }
     }
