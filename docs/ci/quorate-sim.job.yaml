@@ -21,12 +21,20 @@ spec:
   template:
     spec:
       restartPolicy: Never
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        fsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: quorate-sim
           image: quorate-sim:latest
           command: [sh, -c]
           args:
             - exec quorate-sim run --start 0 --seeds 100000 --shard "$JOB_COMPLETION_INDEX/16" --jobs 1 --repeat-every 10
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
           resources:
             requests: { cpu: "1", memory: 256Mi }
             limits: { memory: 1Gi }

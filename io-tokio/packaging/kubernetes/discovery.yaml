@@ -26,7 +26,11 @@ spec:
       labels: {app.kubernetes.io/name: quorate-discover}
     spec:
       automountServiceAccountToken: false
-      securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        fsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: discover
           image: quorate:latest
@@ -66,9 +70,17 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: web}
     spec:
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        fsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: web
-          image: nginx
+          image: nginxinc/nginx-unprivileged
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
           # Both containers are stopped at once. This one serves until clients have seen the withdrawal.
           lifecycle:
             preStop: {sleep: {seconds: 6}}
@@ -81,6 +93,9 @@ spec:
           args:
             - register
             - web.example.test
-            - "[$(POD_IP)]:80"
+            - "[$(POD_IP)]:8080"
             - --endpoints=http://quorate:2379
             - --check=/
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}

@@ -13,7 +13,11 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: application}
     spec:
-      securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        fsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: gateway
           image: quorate:latest
@@ -39,6 +43,9 @@ spec:
           image: quorate:latest
           imagePullPolicy: IfNotPresent
           args: [ctl, --endpoints=127.0.0.1:23790, watch, greeting]
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
       volumes:
         - name: state
           emptyDir: {}

@@ -219,7 +219,8 @@ class Kubelet:
             for subset in endpoints.get("subsets", []):
                 for address in subset.get("addresses", []):
                     name = f"{address['hostname']}.{service}" if "hostname" in address else service
-                    lines.append(f"{address['ip']} {name}.cluster.local {name}\n")
+                    whole = f"{name}.cluster.local"
+                    lines.append(f"{address['ip']} {whole} {whole}. {name}\n")
         for pod in self.present():
             (pod.root / "etc/hosts.new").write_text("".join(lines))
             (pod.root / "etc/hosts.new").rename(pod.root / "etc/hosts")

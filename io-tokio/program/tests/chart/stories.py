@@ -261,6 +261,8 @@ def check_rendered_values() -> None:
         ("image.tag=", r'"quorate:\d+\.\d+'),
         ("image.tag=20260301", '"quorate:20260301"'),
         ("image.pullSecrets={pull}", '"name":"pull"'),
+        # Without the last dot, the resolver also asks the DNS of the node.
+        ("clusterDomain=a.test", r'without=store-3\.store-members\.default\.svc\.a\.test\."'),
         ("storage.className=-", 'storageClassName: ""'),
     ]:
         assert re.search(expected, run(f"{render} {values}")), values
@@ -268,6 +270,17 @@ def check_rendered_values() -> None:
     for conflict in ["requests.memory=4Gi", "limits.cpu=100m"]:
         expect_refusal(f"{render} resources.{conflict}", "above the limit")
     assert "WARNING" in run(f"helm install store {CHART} --dry-run=client --set backup.url=/backup")
+
+
+def check_pod_security() -> None:
+    """The API server warns of each manifest whose pods a restricted namespace would refuse."""
+    run("kubectl create namespace strict")
+    run("kubectl label namespace strict pod-security.kubernetes.io/warn=restricted")
+    Path("chart.yaml").write_text(run(f"helm template store {CHART} --namespace strict"))
+    simulator = PACKAGING / "../../docs/ci/quorate-sim.job.yaml"
+    for manifest in [Path("chart.yaml"), PACKAGING / "kubernetes", simulator]:
+        apply = "kubectl apply --namespace strict --dry-run=server --warnings-as-errors --filename"
+        run(f"{apply} {shlex.quote(str(manifest))}")
 
 
 def create_secrets() -> None:
@@ -296,6 +309,7 @@ def main() -> None:
     run(shlex.join([str(PACKAGING / "container/root"), server, "image"]))
     start_all(QUORATE)
     check_rendered_values()
+    check_pod_security()
     create_secrets()
     kubelet = Kubelet()
     for name in names or stories:

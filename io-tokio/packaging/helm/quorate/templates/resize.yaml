@@ -6,9 +6,9 @@
 {{- range until $size }}
 {{- $args = append $args (printf "--staying=%s-%d" $name .) }}
 {{- end }}
-{{- /* The largest size is 9, so this list is never empty. */}}
+{{- /* The largest size is 9, so this list is never empty. The last dot keeps the resolver from asking the node's DNS. */}}
 {{- range untilStep $size 10 1 }}
-{{- $args = append $args (printf "--optional-without=%s-%d.%s-members.%s.svc" $name . $name $.Release.Namespace) }}
+{{- $args = append $args (printf "--optional-without=%s-%d.%s." $name . (include "quorate.domain" $)) }}
 {{- end }}
 # Voters must leave the cluster before their pods end. If no pod ends, the job needs no cluster.
 {{ include "quorate.job" (dict "root" . "suffix" "resize" "args" $args "retries" 2
