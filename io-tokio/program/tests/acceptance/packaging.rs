@@ -299,6 +299,7 @@ fn debian_package_has_programs_manual_and_monitoring_files() {
             "usr/bin/quorate-sim",
             "usr/lib/quorate/etcdctl -> ../../bin/quorate",
             "usr/lib/quorate/etcdutl -> ../../bin/quorate",
+            "usr/lib/systemd/system-preset/90-quorate.preset",
             "usr/lib/systemd/system/quorate-discover.service",
             "usr/lib/systemd/system/quorate-gateway.service",
             "usr/lib/systemd/system/quorate-register@.service",
