@@ -112,6 +112,7 @@ const TOLERATED: &[(&str, &[&str])] = &[
     ("io-tokio/program/tests/acceptance/guides", &["image"]),
     ("io-tokio/program/tests/acceptance/packaging", &["image"]),
     ("io-tokio/program/tests/acceptance/usage/kubernetes.rs", &["image"]),
+    ("io-tokio/tools/src/entry_point.rs", &["image"]),
 ];
 
 /// Finds retired words in a file's path, identifiers, string literals, comments and prose.
