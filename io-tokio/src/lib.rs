@@ -83,6 +83,12 @@ pub mod metrics;
 mod mutex;
 #[doc(hidden)]
 pub mod overlay;
+#[cfg(feature = "internal")]
+#[doc(hidden)]
+pub mod platform;
+#[cfg(not(feature = "internal"))]
+#[allow(dead_code, reason = "only the tools use most of it")]
+mod platform;
 #[doc(hidden)]
 pub mod process;
 #[doc(hidden)]
@@ -92,6 +98,10 @@ pub mod recording;
 mod released;
 #[doc(hidden)]
 pub mod renamed;
+#[cfg(feature = "internal")]
+#[doc(hidden)]
+pub mod resolver;
+#[cfg(not(feature = "internal"))]
 mod resolver;
 #[doc(hidden)]
 pub mod secrets;

@@ -6,8 +6,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // Transparent huge pages make a small heap occupy many times its size. An error is harmless.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    quorate_io_tokio::platform::avoid_huge_pages();
     quorate_io_tokio::version::set_commit(env!("QUORATE_COMMIT"));
     quorate_tools::main().unwrap_or_else(quorate_io_tokio::process::main)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_core::autopilot::{self, VOTERS_MAX};
 
 use super::Called;
+use super::machine_names::RESOLVER_WAIT_MAX;
 use super::parse::CliError;
 use super::security::list;
 use super::table::Flags;
@@ -36,9 +37,14 @@ pub(super) fn complete(
     flags: &Flags,
     called: Called,
 ) -> Result<(Flags, autopilot::Settings), CliError> {
-    let resolve = |host: &str| -> Vec<IpAddr> {
-        resolver::look_up(host, 0).into_iter().flatten().map(|it| it.ip()).collect()
-    };
+    // A member that is told its URL needs the answers only for spare names in its certificate.
+    let knows_url = flags.is_given("initial-advertise-peer-urls");
+    let wait_max = if knows_url { RESOLVER_WAIT_MAX } else { Duration::MAX };
+    let listed = addresses(flags).unwrap_or_default();
+    let hosts = listed.iter().filter_map(place_of).map(|(host, _)| host);
+    let known = resolver::ask_for_all(hosts, wait_max, resolver::addresses_of);
+    let resolve =
+        |host: &str| known.get(host).cloned().unwrap_or_else(|| resolver::addresses_of(host));
     let hostname = dns_lookup::get_hostname().unwrap_or_default();
     let machine = Machine { hostname, resolve: &resolve, source: &source };
     let (mut flags, settings) =

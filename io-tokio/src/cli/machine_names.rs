@@ -15,8 +15,8 @@ use std::{fs, iter, thread};
 
 use dns_lookup::AddrInfoHints;
 
-/// Longest time by which a silent resolver delays a start.
-const RESOLVER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Longest time for which a start waits for answers of the resolver that it can do without.
+pub(super) const RESOLVER_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Most names that are taken from `/etc/hosts`.
 const ALIASES_MAX: usize = 32;
 /// The flag of `getaddrinfo` that asks for the full name.

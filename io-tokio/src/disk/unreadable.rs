@@ -8,16 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::io::Errno;
 
+use crate::platform::OWN_BLOCK_ERRORS;
+
 /// The errors of bad sectors, and of checksums in the device or the file system.
-const OF_BAD_BLOCKS: [Errno; 7] = [
-    Errno::IO,
-    Errno::NODATA,
-    Errno::REMOTEIO,
-    Errno::ILSEQ,
-    Errno::BADE,
-    Errno::BADMSG,
-    Errno::UCLEAN,
-];
+const OF_BAD_BLOCKS: [Errno; 4] = [Errno::IO, Errno::NODATA, Errno::ILSEQ, Errno::BADMSG];
 /// Bytes read at once.
 const PIECE_BYTES: usize = 256 << 10;
 
@@ -25,7 +19,8 @@ static READ_ERRORS: AtomicU64 = AtomicU64::new(0);
 
 /// Whether the error of a read means an unreadable block. Of a write, it says nothing about data.
 pub(super) fn is_bad_block(error: &io::Error) -> bool {
-    Errno::from_io_error(error).is_some_and(|number| OF_BAD_BLOCKS.contains(&number))
+    let Some(number) = Errno::from_io_error(error) else { return false };
+    OF_BAD_BLOCKS.contains(&number) || OWN_BLOCK_ERRORS.contains(&number)
 }
 
 /// Counts an unreadable block, and returns the words for it.

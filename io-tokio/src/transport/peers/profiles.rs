@@ -90,8 +90,7 @@ async fn ask_all(dialer: &Dialer, url: &str, body: &Bytes) -> Result<Vec<Reply>,
 async fn resolve(place: &Address) -> Result<Vec<Address>, String> {
     let Address::Port { host, port } = place else { return Ok(vec![place.clone()]) };
     // No timeout here: the lookup would go on, and the next one would take another thread.
-    let found = tokio::net::lookup_host((host.as_str(), *port)).await;
-    let found = resolver::or_loopback(host, *port, found).map_err(|error| {
+    let found = resolver::resolve(host, *port).await.map_err(|error| {
         let error = error.to_string();
         let cause = error.trim_start_matches("failed to lookup address information: ");
         format!("the name {host} does not resolve ({cause}); check its spelling, and DNS")

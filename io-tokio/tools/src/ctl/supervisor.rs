@@ -17,9 +17,8 @@ use std::pin::pin;
 use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{
-    Pid, Signal, WaitOptions, getpid, set_child_subreaper, set_parent_process_death_signal, wait,
-};
+use quorate_io_tokio::platform;
+use rustix::process::{Pid, Signal, WaitOptions, wait};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::process::Child;
@@ -42,7 +41,7 @@ pub(super) struct Supervised {
 impl Supervised {
     pub(super) fn start(words: &[OsString], env: [(&str, String); 2]) -> Result<Self, Failure> {
         let (input, orders) = io::pipe().map_err(failed)?;
-        set_child_subreaper(Some(getpid())).map_err(failed)?;
+        platform::adopt_orphans().map_err(failed)?;
         let mut command = tokio::process::Command::from(this_program(SUPERVISE, words));
         Ok(Self { supervisor: command.envs(env).stdin(input).spawn().map_err(failed)?, orders })
     }
@@ -102,7 +101,7 @@ pub(crate) fn main(words: &[OsString]) -> Option<ExitCode> {
 /// Becomes the command, which dies with the supervisor. Standard input is the pipe for an error.
 fn execute(program: &OsString, arguments: &[OsString]) -> io::Result<()> {
     let mut errors = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-    set_parent_process_death_signal(Some(Signal::KILL))?;
+    platform::die_with_parent()?;
     // This fails if the supervisor has died already.
     errors.write_all(b" ")?;
     // As in Go, a child process has no standard input by default.
@@ -113,7 +112,7 @@ fn execute(program: &OsString, arguments: &[OsString]) -> io::Result<()> {
 async fn supervise(words: &[OsString]) -> Result<(), Failure> {
     // A signal to the whole process group must not end the supervisor before the command.
     let _caught = signals::ended()?.or_hung_up()?.and(SignalKind::quit())?;
-    set_child_subreaper(Some(getpid())).map_err(failed)?;
+    platform::adopt_orphans().map_err(failed)?;
     let (errors, writer) = io::pipe().map_err(failed)?;
     let command = this_program(EXECUTE, words).stdin(writer).spawn().map_err(failed)?;
     match io::read_to_string(errors).map_err(failed)?.trim() {

@@ -5,7 +5,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _, parent_id};
 use std::process::ExitStatus;
 
-use rustix::process::{Pid, Signal, set_parent_process_death_signal};
+use quorate_io_tokio::platform;
+use rustix::process::Pid;
 use tokio::process::{Child, Command};
 
 use super::Failure;
@@ -20,10 +21,10 @@ pub fn command(words: &[OsString]) -> io::Result<Command> {
 /// Replaces this process by the command. The kernel is told to kill it with its parent before it
 /// runs, so there is no moment at which it could be left behind.
 pub fn become_command(parent: u32, program: &OsString, words: &[OsString]) -> Failure {
-    let error = match set_parent_process_death_signal(Some(Signal::KILL)) {
+    let error = match platform::die_with_parent() {
         Ok(()) if parent_id() != parent => return Failure::already_reported(),
         Ok(()) => std::process::Command::new(program).args(words).exec(),
-        Err(error) => error.into(),
+        Err(error) => error,
     };
     Failure {
         // As a shell does.

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_io_tokio::address::{Address, Url};
+use quorate_io_tokio::resolver;
 use quorate_proto::etcdserverpb::{Member, MemberListRequest};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -128,7 +129,7 @@ impl Members {
     async fn is_gateway(&self, place: &Address) -> bool {
         let Address::Port { host, port } = place else { return false };
         let Some(own) = self.listen.iter().find(|own| own.port() == *port) else { return false };
-        let found = tokio::net::lookup_host((host.as_str(), *port)).await;
+        let found = resolver::resolve(host, *port).await;
         found.into_iter().flatten().any(|address| {
             // Only an address of this machine can be bound.
             self.listen.contains(&address)

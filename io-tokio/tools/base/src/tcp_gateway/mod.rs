@@ -42,6 +42,7 @@ use quorate_io_tokio::client::connector::{Connector, Secure};
 use quorate_io_tokio::logging::LastLogged;
 use quorate_io_tokio::logging::LogLevel;
 use quorate_io_tokio::process::raise_descriptors;
+use quorate_io_tokio::resolver;
 use quorate_io_tokio::srv::Target;
 use quorate_io_tokio::tls::Source;
 use quorate_io_tokio::transport::{self, DialTimeouts};
@@ -245,12 +246,11 @@ fn named(endpoints: &[String], has_tls: bool) -> Result<Vec<Target>, Failure> {
 }
 
 async fn resolve(address: &str, what: &str) -> Result<Vec<SocketAddr>, Failure> {
-    let found = tokio::net::lookup_host(address).await;
-    let found: Vec<_> = found.into_iter().flatten().collect();
-    if found.is_empty() {
-        return Err(Failure::new(format!("failed to resolve {what}: {address}")));
-    }
-    Ok(found)
+    let failed = || Failure::new(format!("failed to resolve {what}: {address}"));
+    let (host, port) = address.rsplit_once(':').ok_or_else(failed)?;
+    let port = port.parse().map_err(|_| failed())?;
+    let found = resolver::resolve(host.trim_matches(['[', ']']), port).await;
+    found.ok().filter(|found| !found.is_empty()).ok_or_else(failed)
 }
 
 /// Refuses endpoints that lead back to the gateway itself. The name of a lost machine may be gone,

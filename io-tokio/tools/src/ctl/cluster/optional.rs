@@ -1,9 +1,12 @@
 //! `resize --optional-without`: a deployment that stops no machine may go on without a cluster.
 
+use quorate_io_tokio::resolver;
+
 use crate::command_line::Failure;
 
 /// The words of glibc, musl and macOS for an unknown name. The error has no kind of its own.
-const NO_SUCH_NAME: [&str; 3] = ["not known", "No address associated", "does not resolve"];
+const NO_SUCH_NAME: [&str; 4] =
+    ["not known", "No address associated", "does not resolve", "no usable address"];
 
 /// Turns the failure into a warning, if hosts are named and none of them exists.
 pub(super) async fn excuse(mut failure: Failure, hosts: &[String]) -> Result<(), Failure> {
@@ -11,7 +14,7 @@ pub(super) async fn excuse(mut failure: Failure, hosts: &[String]) -> Result<(),
         return Err(failure);
     }
     for host in hosts {
-        let finding = match tokio::net::lookup_host((host.as_str(), 0)).await {
+        let finding = match resolver::resolve(host, 0).await {
             Err(error) if NO_SUCH_NAME.iter().any(|text| error.to_string().contains(text)) => {
                 continue;
             }

@@ -5,11 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use procfs::net::TcpState;
-use procfs::process::{FDTarget, Process, all_processes};
 use quorate_io_tokio::address::{Address, Url};
 use quorate_io_tokio::cli::{self, CliError, Review};
 use quorate_io_tokio::disk::{MemberIdentity, wal};
+use quorate_io_tokio::platform::{self, Process};
 
 /// A process that has a member's log open. Its paths are those that it sees itself.
 #[derive(Clone, Debug)]
@@ -29,36 +28,26 @@ pub(super) struct Local {
 
 /// Finds those of all processes that this user may examine.
 pub(super) fn find_all() -> Vec<Local> {
-    all_processes().into_iter().flatten().flatten().filter_map(|it| Local::of(&it)).collect()
+    platform::processes_with(is_segment).into_iter().filter_map(Local::of).collect()
+}
+
+fn is_segment(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "wal")
 }
 
 impl Local {
-    fn of(process: &Process) -> Option<Self> {
-        let (mut files, mut sockets) = (Vec::new(), BTreeSet::new());
-        for descriptor in process.fd().ok()?.flatten() {
-            match descriptor.target {
-                FDTarget::Path(path) => files.push(path),
-                FDTarget::Socket(inode) => _ = sockets.insert(inode),
-                _ => {}
-            }
-        }
-        let segment = files.iter().find(|path| path.extension().is_some_and(|it| it == "wal"))?;
+    fn of(process: Process) -> Option<Self> {
+        let segment = process.open_files.iter().find(|path| is_segment(path))?;
         let wal_dir = segment.parent()?.to_owned();
-        let identity = wal::read_identity(&locate(process.pid, &wal_dir)).ok()?;
-        let tcp = process.tcp().into_iter().chain(process.tcp6()).flatten();
-        let listening =
-            tcp.filter(|it| it.state == TcpState::Listen && sockets.contains(&it.inode));
-        let text = |word: std::ffi::OsString| word.to_string_lossy().into_owned();
-        let variables = process.environ().ok()?.into_iter();
         Some(Self {
             pid: process.pid,
-            identity,
-            words: read_words(process.pid)?,
-            variables: variables.map(|(name, value)| (text(name), text(value))).collect(),
-            working_dir: process.cwd().ok()?,
+            identity: wal::read_identity(&locate(process.pid, &wal_dir)).ok()?,
+            words: process.words,
+            variables: process.variables,
+            working_dir: process.working_dir,
             wal_dir,
-            database: files.into_iter().find(|path| path.ends_with("snap/db")),
-            listeners: listening.map(|socket| describe(socket.local_address)).collect(),
+            database: process.open_files.into_iter().find(|path| path.ends_with("snap/db")),
+            listeners: process.listeners.into_iter().map(describe).collect(),
         })
     }
 
@@ -78,14 +67,13 @@ impl Local {
         if identify(path) == Some(file) {
             return Some(path.to_owned());
         }
-        let mounts_of = |pid| Process::new(pid).and_then(|it| it.mountinfo()).into_iter().flatten();
-        let on_device = mounts_of(self.pid).filter_map(|mount| {
-            Some(Path::new(&mount.root).join(path.strip_prefix(&mount.mount_point).ok()?))
-        });
-        let own: Vec<_> = mounts_of(std::process::id().cast_signed()).collect();
+        let on_device = platform::mounts(self.pid)
+            .into_iter()
+            .filter_map(|mount| Some(mount.folder.join(path.strip_prefix(&mount.seen_at).ok()?)));
+        let own = platform::mounts(std::process::id().cast_signed());
         let mut candidates = on_device.flat_map(|path| {
             own.iter()
-                .filter_map(move |it| Some(it.mount_point.join(path.strip_prefix(&it.root).ok()?)))
+                .filter_map(move |it| Some(it.seen_at.join(path.strip_prefix(&it.folder).ok()?)))
         });
         let found = candidates.find(|candidate| identify(candidate) == Some(file));
         found.map(|path| path.components().collect())
@@ -95,12 +83,6 @@ impl Local {
     pub(super) fn review(&self) -> Result<Review, CliError> {
         cli::review(&self.words, self.variables.clone(), &|path| self.locate(path))
     }
-}
-
-/// The library would leave out empty arguments, which are values of flags.
-fn read_words(pid: i32) -> Option<Vec<String>> {
-    let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    Some(String::from_utf8_lossy(&line).split_terminator('\0').skip(1).map(Into::into).collect())
 }
 
 fn identify(path: &Path) -> Option<(u64, u64)> {

@@ -5,7 +5,8 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Signal, getpgrp, getpid, kill_process, set_child_subreaper};
+use quorate_io_tokio::platform;
+use rustix::process::{Signal, getpgrp, getpid, kill_process};
 use rustix::termios::tcgetpgrp;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
@@ -48,7 +49,7 @@ impl Service {
     pub(super) async fn start(words: &[OsString], stop_signal: Signal) -> io::Result<Self> {
         let is_hangup_final = words.is_empty() && !is_hangup_ignored();
         let mut signals = Signals::catch();
-        set_child_subreaper(Some(getpid()))?;
+        platform::adopt_orphans()?;
         let started = if words.is_empty() { None } else { Some(supervise(words).await?) };
         let (supervisor, stream) = started.unzip();
         if is_hangup_ignored() {

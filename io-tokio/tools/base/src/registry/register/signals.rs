@@ -3,9 +3,9 @@
 use std::io::{self, IsTerminal as _};
 use std::task::Poll;
 
+use quorate_io_tokio::platform;
 use quorate_io_tokio::process::first_process;
 use rustix::process::Signal;
-use rustix_libc_wrappers::process::SignalExt as _;
 use tokio::signal::unix::{self, SignalKind};
 
 use crate::command_line::signals::is_hangup_ignored;
@@ -51,8 +51,8 @@ impl Signals {
         // A terminal sends these again and again to a background job that catches them.
         let by_terminal = |it| [Signal::TTIN, Signal::TTOU].contains(&it);
         let has_terminal = io::stderr().is_terminal();
-        let all = (1..=Signal::rt_max().as_raw()).filter_map(Signal::from_raw);
-        let wanted = all.filter(|it| !(OWN.contains(it) || has_terminal && by_terminal(*it)));
+        let wanted = platform::signals()
+            .filter(|it| !(OWN.contains(it) || has_terminal && by_terminal(*it)));
         let mut signals = Self(Vec::new());
         wanted
             .filter(|it| *it != Signal::HUP || !is_hangup_ignored())

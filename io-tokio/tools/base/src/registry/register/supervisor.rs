@@ -20,8 +20,8 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::pin::pin;
 use std::process::{ExitCode, ExitStatus};
 
-use rustix::process::{Pid, Signal, WaitOptions, getpid, set_child_subreaper, setsid, wait};
-use rustix_libc_wrappers::process::SignalExt as _;
+use quorate_io_tokio::platform;
+use rustix::process::{Pid, Signal, WaitOptions, setsid, wait};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
@@ -49,7 +49,8 @@ pub(in crate::registry) fn main(words: &[OsString]) -> Option<ExitCode> {
 
 /// The signal in a byte from `register`, and whether it is to stop the command.
 fn parse(byte: u8) -> (Option<Signal>, bool) {
-    (Signal::from_raw((byte & !STOP).into()), byte & STOP != 0)
+    let number = i32::from(byte & !STOP);
+    (platform::signals().find(|signal| signal.as_raw() == number), byte & STOP != 0)
 }
 
 async fn run(socket: &str, words: &[OsString]) -> io::Result<()> {
@@ -57,7 +58,7 @@ async fn run(socket: &str, words: &[OsString]) -> io::Result<()> {
     let _caught = Signals::catch();
     let mut child_ended = signal(SignalKind::child())?;
     setsid()?;
-    set_child_subreaper(Some(getpid()))?;
+    platform::adopt_orphans()?;
     let mut register = UnixStream::connect(socket).await?;
     // Without this wait, a short command could end before `register` has accepted the connection.
     register.read_u8().await?;

@@ -14,10 +14,8 @@ use std::os::unix::fs::{
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{Group, User};
-use rustix::fs::{
-    Access, AtFlags, CWD, FallocateFlags, StatxAttributes, StatxFlags, XattrFlags, access,
-    fallocate, fgetxattr, flistxattr, fremovexattr, fsetxattr, statx,
-};
+use quorate_io_tokio::platform::{is_mount_point, reserve_space};
+use rustix::fs::{Access, XattrFlags, access, fgetxattr, flistxattr, fremovexattr, fsetxattr};
 use rustix::io::Errno;
 use tempfile::TempPath;
 
@@ -235,11 +233,6 @@ fn is_writable(path: &Path) -> bool {
     access(path, Access::WRITE_OK).is_ok()
 }
 
-fn is_mount_point(path: &Path) -> bool {
-    statx(CWD, path, AtFlags::empty(), StatxFlags::empty())
-        .is_ok_and(|it| it.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
-}
-
 fn overwrite(path: &Path, mut text: Vec<u8>) -> io::Result<()> {
     // A file that could not be overwritten needs no way back either.
     if fs::read(path)? == text {
@@ -248,10 +241,7 @@ fn overwrite(path: &Path, mut text: Vec<u8>) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let (bytes, old_bytes) = (text.len(), file.metadata()?.len() as usize);
     // A full disk must fail before the first byte has changed.
-    match fallocate(&file, FallocateFlags::KEEP_SIZE, 0, bytes.max(1) as u64) {
-        Ok(()) | Err(Errno::OPNOTSUPP) => {}
-        Err(error) => return Err(error.into()),
-    }
+    reserve_space(&file, bytes.max(1) as u64)?;
     // Until the file is cut, a reader finds empty lines in place of the rest of the old text.
     text.resize(bytes.max(old_bytes), b'\n');
     file.write_all_at(&text, 0)?;
