@@ -6,28 +6,16 @@ import json
 import socket
 import subprocess
 import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from waiting import FAILURES, wait_for
+
 HOST = "10.78.0.1"
 GUEST = "10.78.0.2"
-# This limit only ends a hang. An emulated machine is slow.
-DEADLINE = 600
-FAILURES = (OSError, http.client.HTTPException)
-
-
-def wait_for(what: str, has_happened: Callable[[], object]) -> None:
-    deadline = time.monotonic() + DEADLINE
-    while time.monotonic() < deadline:
-        try:
-            if has_happened():
-                return
-        except FAILURES:
-            pass
-        time.sleep(0.02)
-    raise TimeoutError(what)
+# A cut must hit work that takes only a moment.
+POLL_SECONDS = 0.02
 
 
 def encode(text: str) -> str:
@@ -85,7 +73,7 @@ class Guest:
             assert self.qemu and self.qemu.poll() is None, f"it has ended: read {self.console}"
             return has_happened()
 
-        wait_for(what, check)
+        wait_for(what, check, POLL_SECONDS)
 
     def wait_until_it_serves(self) -> None:
         self.wait_for("a read", lambda: call(f"{GUEST}:2379", "kv/range", 2, key=encode("a")))

@@ -14,7 +14,8 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
-from guest import FAILURES, GUEST, HOST, Guest, Writer, call, encode, request, wait_for
+from guest import GUEST, HOST, Guest, Writer, call, encode, request
+from waiting import FAILURES, wait_for
 
 PROGRAM = sys.argv[1]
 BEGAN = time.monotonic()

@@ -10,6 +10,7 @@
 {{- range untilStep $size 10 1 }}
 {{- $args = append $args (printf "--optional-without=%s-%d.%s." $name . (include "quorate.domain" $)) }}
 {{- end }}
+# `kubectl apply` does not wait for this job: use the chart's script `apply`, which does.
 # Voters must leave the cluster before their pods end. If no pod ends, the job needs no cluster.
 {{ include "quorate.job" (dict "root" . "suffix" "resize" "args" $args "retries" 2
   "helmHook" "pre-upgrade,pre-rollback" "argoHook" "PreSync" "weight" 0) }}

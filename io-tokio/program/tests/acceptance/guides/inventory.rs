@@ -36,6 +36,8 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("docs/debian.md", "quorate secret issue", "needs the group that the package creates"),
     ("docs/install.md", "rustup component", "builds for minutes; packaging:: runs the load"),
     ("docs/install.md", "podman build", "needs podman, and an image from a registry"),
+    ("docs/install.md", "io-tokio/packaging/release", "builds for minutes; .ci/release files runs it"),
+    ("docs/kubernetes.md", "io-tokio/packaging/helm", "needs Kubernetes; .ci/release chart has one"),
     ("docs/kubernetes.md", "podman build", "needs podman, and a registry"),
     ("docs/kubernetes.md", "# kubeadm.yaml", "kubeadm needs a node; deployments:: has its flags"),
     ("docs/kubernetes.md", "# patches/etcd.yaml", "kubeadm needs a node"),

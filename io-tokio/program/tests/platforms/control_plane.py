@@ -1,23 +1,21 @@
-"""Starts a real API server, controller manager, scheduler and MinIO in the working directory."""
+"""Starts a real control plane, CoreDNS and MinIO in the working directory."""
 
 import json
 import os
 import shlex
 import ssl
 import subprocess
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+
+from waiting import wait_for
 
 # Pods reach these programs over a bridge, in the test's own network namespace.
 HOST = "10.244.0.1"
 TOKEN = "the-only-user"
 MINIO_KEY = "the-only-key"
-# This limit only ends hangs.
-DEADLINE_SECONDS = 300
 
 
 def run(command: str) -> str:
@@ -29,13 +27,6 @@ def run(command: str) -> str:
 def start(name: str, command: str) -> subprocess.Popen[bytes]:
     with open(f"logs/{name}.log", "ab") as log:
         return subprocess.Popen(shlex.split(command), stdout=log, stderr=log)
-
-
-def wait_for(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        time.sleep(0.2)
 
 
 def call(method: str, path: str, body: object = None) -> Any:
@@ -64,9 +55,6 @@ def start_all(server: str) -> None:
     os.environ.clear()
     os.environ.update(PATH=path, HOME=os.getcwd())
     Path("logs").mkdir()
-    run("ip link set lo up")
-    run("ip link add name pods address 02:00:00:00:00:01 up type bridge")
-    run(f"ip address add {HOST}/16 dev pods")
     Path("minio/backups").mkdir(parents=True)
     start(
         "minio",
@@ -77,9 +65,27 @@ def start_all(server: str) -> None:
     start_api_server()
     common = "--kubeconfig=.kube/config --leader-elect=false --secure-port=0"
     start("scheduler", f"kube-scheduler {common}")
-    # Nodes send no heartbeats here.
-    start("controllers", f"kube-controller-manager {common} --controllers=*,-nodelifecycle")
+    # The pods of a failed node stay, as they do for the first five minutes.
+    start(
+        "controllers",
+        f"""kube-controller-manager {common} --controllers=*,-nodelifecycle
+        --root-ca-file=certificates/apiserver.crt""",
+    )
     wait_for("the controllers", lambda: call("GET", "namespaces/default/serviceaccounts/default"))
+    start_dns()
+
+
+def start_dns() -> None:
+    """It has kubeadm's settings for the cluster's names, and knows no other server."""
+    Path("Corefile").write_text(f""". {{
+        bind {HOST}
+        errors
+        kubernetes cluster.local in-addr.arpa {{
+            kubeconfig .kube/config test
+            ttl 30
+        }}
+    }}""")
+    start("dns", "coredns")
 
 
 def start_api_server() -> None:
@@ -90,6 +96,7 @@ def start_api_server() -> None:
         f"""kube-apiserver --etcd-servers=http://127.0.0.1:2379 --cert-dir=certificates
         --bind-address={HOST} --advertise-address={HOST} --service-cluster-ip-range=10.96.0.0/24
         --token-auth-file=users.csv --authorization-mode=RBAC
+        --kubelet-preferred-address-types=InternalIP
         --disable-admission-plugins=TaintNodesByCondition --service-account-issuer=https://{HOST}
         --service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key""",
     )

@@ -1,11 +1,10 @@
-"""What happens to a release of the Helm chart: stories.py SERVER FOLDER [STORY...]
+"""What happens to a release of the Helm chart: chart.py PROGRAM [STORY...]
 
-`.ci/release chart` runs this in namespaces of its own, with the last release's chart in
-FOLDER/released. The operator in these stories only runs Helm, and deletes volumes with their pods.
+The script `chart` runs this. The operator in these stories only runs Helm, and deletes volumes with
+their pods.
 """
 
 import base64
-import http.client
 import itertools
 import json
 import os
@@ -21,13 +20,13 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from control_plane import HOST, MINIO_KEY, run, start, start_all, wait_for
-from kubelet import Kubelet
+from control_plane import HOST, MINIO_KEY, run, start, start_all
+from nodes import Nodes
+from waiting import FAILURES, wait_for
 
 PACKAGING = Path(__file__).resolve().parents[3] / "packaging"
 CHART = shlex.quote(str(PACKAGING / "helm/quorate"))
 BACKUP = f"s3://backups/store?endpoint=http://{HOST}:9000"
-QUORATE = "image/usr/bin/quorate"
 UPGRADE = f"helm upgrade store {CHART} --reuse-values"
 
 
@@ -39,8 +38,9 @@ def expect_refusal(command: str, reason: str) -> None:
 class Release:
     """The release `store`, and a client that writes a new key ten times a second."""
 
-    def __init__(self, kubelet: Kubelet) -> None:
-        self.kubelet = kubelet
+    def __init__(self, nodes: Nodes) -> None:
+        self.nodes = nodes
+        nodes.stops.clear()
         # The time at which each key was acknowledged.
         self.written: dict[str, float] = {}
         self.is_over = False
@@ -51,14 +51,12 @@ class Release:
         self.writer.start()
 
     def call(self, method: str, request: object) -> Any:
-        for pod in self.kubelet.members():
-            if not pod.is_ready:
-                continue
+        for pod in self.nodes.serving():
             url, body = f"https://{pod.address}:2379/v3/{method}", json.dumps(request).encode()
             try:
                 with urllib.request.urlopen(url, body, timeout=10, context=self.tls) as response:
                     return json.load(response)
-            except (OSError, http.client.HTTPException):
+            except FAILURES:
                 continue
         return None
 
@@ -78,7 +76,7 @@ class Release:
         def is_settled() -> bool:
             members = (self.call("cluster/member/list", {}) or {}).get("members", [])
             voters = [member for member in members if not member.get("isLearner")]
-            ready = [pod.is_ready for pod in self.kubelet.members()]
+            ready = [pod.is_ready for pod in self.nodes.members()]
             return len(voters) == size and ready == [True] * size
 
         wait_for(f"{size} voters", is_settled)
@@ -92,17 +90,16 @@ class Release:
     def install(self, flags: str = "", chart: str = CHART) -> None:
         run(f"helm install store {chart} {flags}")
         self.wait_for_voters()
-        self.kubelet.stops.clear()
 
     def begin_upgrade(self, flags: str) -> subprocess.Popen[bytes]:
         return start("helm", f"{UPGRADE} {flags}")
 
     def wait_for_log(self, pods: str, text: str) -> None:
-        wait_for(text, lambda: any(text in pod.log() for pod in self.kubelet.present(pods)))
+        wait_for(text, lambda: any(text in pod.log() for pod in self.nodes.present(pods)))
 
     def expect_stops(self, *ordinals: int) -> None:
         """Checks that just these members were stopped, each while the two others served."""
-        stops, self.kubelet.stops = self.kubelet.stops, []
+        stops, self.nodes.stops = self.nodes.stops, []
         assert stops == [(f"store-{ordinal}", 2) for ordinal in ordinals], stops
         self.wait_for_writes()
 
@@ -119,12 +116,12 @@ class Release:
 
     def kill_members_and_delete_volumes(self) -> None:
         """Uses SIGKILL, so that no member can complete the backup while it stops."""
-        for pod in self.kubelet.members():
-            self.kubelet.kill_node_of(pod.name)
+        for pod in self.nodes.members():
+            self.nodes.fail_node_of(pod.name)
         run("kubectl delete pvc --wait=false data-store-0 data-store-1 data-store-2")
         run("kubectl delete pod --wait=false store-0 store-1 store-2")
-        wait_for("the deletion of all pods", lambda: not self.kubelet.members())
-        self.kubelet.dead.clear()
+        wait_for("the deletion of all pods", lambda: not self.nodes.members())
+        self.nodes.revive_all()
         self.replace_unscheduled_pods()
 
     def forget_last_second(self) -> None:
@@ -154,7 +151,7 @@ def released_chart_is_upgraded_and_resized(release: Release) -> None:
 
 def wrong_first_installation_is_repaired(release: Release) -> None:
     run(f"helm install store {CHART} --set image.tag=wrong")
-    wait_for("three pods", lambda: len(release.kubelet.members()) == 3)
+    wait_for("three pods", lambda: len(release.nodes.members()) == 3)
     wrong_flag = "--set image.tag=latest,extraArgs={--wrong},jobs.timeoutSeconds=10"
     assert release.begin_upgrade(wrong_flag).wait() == 1
     # Without a leader, nobody can take the votes of the pods that would end.
@@ -162,7 +159,7 @@ def wrong_first_installation_is_repaired(release: Release) -> None:
     assert run("kubectl get statefulset store -o jsonpath={.spec.replicas}") == "3"
     run(f"helm upgrade store {CHART} --reset-values")
     release.wait_for_voters()
-    assert {pod.spec["nodeName"] for pod in release.kubelet.members()} == set("abc")
+    assert {pod.node for pod in release.nodes.members()} == set("abc")
 
 
 def wrong_image_or_flag_keeps_the_quorum(release: Release) -> None:
@@ -182,26 +179,26 @@ def wrong_image_or_flag_keeps_the_quorum(release: Release) -> None:
 
 def upgrade_waits_for_a_pod_that_is_down(release: Release) -> None:
     release.install()
-    release.kubelet.kill_node_of("store-0")
+    release.nodes.fail_node_of("store-0")
     upgrade = release.begin_upgrade("--set podAnnotations.round=first")
     release.wait_for_log("store-rollout-.*", "store-0 does not answer")
     release.expect_stops()
-    release.kubelet.dead.clear()
+    release.nodes.revive_all()
     assert upgrade.wait() == 0
     # The first pod may be replaced before or after its member has started again.
-    release.kubelet.stops = [stop for stop in release.kubelet.stops if stop != ("store-0", 2)]
+    release.nodes.stops = [stop for stop in release.nodes.stops if stop != ("store-0", 2)]
     release.expect_stops(2, 1)
 
 
 def upgrade_waits_for_a_pod_that_fails_meanwhile(release: Release) -> None:
     release.install()
     upgrade = release.begin_upgrade("--set podAnnotations.round=first")
-    wait_for("the first stop", lambda: release.kubelet.stops)
-    release.kubelet.kill_node_of("store-0")
+    wait_for("the first stop", lambda: release.nodes.stops)
+    release.nodes.fail_node_of("store-0")
     release.wait_for_log("store-rollout-.*", "store-0 does not answer")
     release.wait_for_writes()
     release.expect_stops(2)
-    release.kubelet.dead.clear()
+    release.nodes.revive_all()
     assert upgrade.wait() == 0
 
 
@@ -232,16 +229,27 @@ def three_lost_volumes_are_restored(release: Release) -> None:
     release.wait_for_voters()
 
 
-def all_hooks_pass_at_the_first_installation(release: Release) -> None:
-    """Argo CD renders the chart without a cluster, and runs the hooks at each sync."""
-    for name, flags in [("resize", "--show-only templates/resize.yaml"), ("rollout", "")]:
-        Path("rendered.yaml").write_text(run(f"helm template store {CHART} {flags}"))
-        run("kubectl apply --filename rendered.yaml")
-        run(f"kubectl wait job/store-{name} --for=condition=complete --timeout=5m")
-    release.install("--take-ownership --force-conflicts")
+def manual_commands_work(release: Release) -> None:
+    release.install()
+    run("kubectl wait statefulset/store --for=jsonpath={.status.readyReplicas}=3 --timeout=5m")
+    assert "store-2" in run("kubectl exec store-0 -- quorate ctl cluster status")
+    run("kubectl exec store-0 -- etcdctl --endpoints=https://store:2379 put through service")
+
+
+def rendered_chart_is_applied(release: Release) -> None:
+    """Like Argo CD, the script renders the chart without a cluster, and always runs the hooks."""
+    apply = f"{CHART}/apply store"
+    run(apply)
+    release.wait_for_voters()
+    run(f"{apply} --set extraArgs={{--log-level=warn}}")
+    release.expect_stops(2, 1, 0)
+    run(f"{apply} --set extraArgs={{--log-level=warn}},size=1")
+    release.wait_for_voters(1)
+    run(f"helm install store {CHART} --take-ownership --force-conflicts --set size=1")
 
 
 STORIES = [
+    manual_commands_work,
     released_chart_is_upgraded_and_resized,
     wrong_first_installation_is_repaired,
     wrong_image_or_flag_keeps_the_quorum,
@@ -249,7 +257,7 @@ STORIES = [
     upgrade_waits_for_a_pod_that_fails_meanwhile,
     two_lost_volumes_are_recovered,
     three_lost_volumes_are_restored,
-    all_hooks_pass_at_the_first_installation,
+    rendered_chart_is_applied,
 ]
 
 
@@ -283,9 +291,9 @@ def check_pod_security() -> None:
         run(f"{apply} {shlex.quote(str(manifest))}")
 
 
-def create_secrets() -> None:
-    run(f"{QUORATE} secret new quorate.secret")
-    run(f"{QUORATE} secret issue quorate.secret --user writer --out client")
+def create_secrets(program: str) -> None:
+    run(f"{program} secret new quorate.secret")
+    run(f"{program} secret issue quorate.secret --user writer --out client")
     run("kubectl create secret generic store --from-file=quorate.secret")
     Path("backup.key").write_bytes(os.urandom(32))
     run("kubectl create secret generic key --from-file=backup.key")
@@ -301,20 +309,18 @@ def end_with_thread(failure: threading.ExceptHookArgs) -> None:
 
 
 def main() -> None:
-    assert os.getpid() == 1, "this changes addresses and mounts: run `.ci/release chart`"
-    server, folder, *names = sys.argv[1:]
+    assert os.getppid() == 1, "this changes addresses and mounts: run `.ci/release chart`"
+    program, *names = sys.argv[1:]
     stories = {story.__name__: story for story in STORIES}
     threading.excepthook = end_with_thread
-    os.chdir(folder)
-    run(shlex.join([str(PACKAGING / "container/root"), server, "image"]))
-    start_all(QUORATE)
+    start_all(program)
     check_rendered_values()
     check_pod_security()
-    create_secrets()
-    kubelet = Kubelet()
+    create_secrets(shlex.quote(program))
+    nodes = Nodes()
     for name in names or stories:
         began = time.monotonic()
-        release = Release(kubelet)
+        release = Release(nodes)
         stories[name](release)
         assert not release.lost_keys(), f"{name} lost acknowledged writes"
         release.uninstall()
