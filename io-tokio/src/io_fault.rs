@@ -11,7 +11,11 @@ pub fn fault(what: &str, path: &Path, error: &io::Error) -> StorageFault {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             "; free space on this disk, then start again: no data is lost"
         }
-        io::ErrorKind::PermissionDenied => "; run as the user that owns the data directory",
+        io::ErrorKind::PermissionDenied => &format!(
+            "; run as the user that owns the data directory, or make that directory and give it to \
+             this user, whose ID is {}",
+            rustix::process::geteuid().as_raw()
+        ),
         _ => "",
     };
     StorageFault::new(format!("{what} {}: {error}{advice}", path.display()))

@@ -24,11 +24,12 @@ use domain::base::iana::{Rcode, Rtype};
 use domain::rdata::Srv;
 use domain::resolv::StubResolver;
 use domain::resolv::stub::Answer;
-use domain::resolv::stub::conf::{ResolvConf, ResolvOptions, ServerConf, Transport};
+use domain::resolv::stub::conf::{ResolvConf, ServerConf, Transport};
 use futures_util::future::BoxFuture;
 use rand::seq::SliceRandom as _;
 
 use crate::address::{Address, Url};
+use crate::resolver::full_names;
 
 /// The environment variable that replaces the system's name servers.
 pub const SERVER: &str = "QUORATE_NAME_SERVER";
@@ -67,21 +68,6 @@ pub async fn look_up(service: &str, is_secure: bool, domain: &str) -> Result<Vec
         }
     }
     Err(describe(last))
-}
-
-/// Returns the names to ask for, in this order, until one has records.
-///
-/// See Go's `net/dnsclient_unix.go` (nameList)
-fn full_names(name: &str, options: &ResolvOptions) -> Vec<String> {
-    if name.ends_with('.') {
-        return vec![name.to_owned()];
-    }
-    // The resolver adds the root to every search list.
-    let suffixes = options.search.as_slice().iter().filter(|suffix| !suffix.is_root());
-    let mut names: Vec<_> = suffixes.map(|suffix| format!("{name}.{suffix}")).collect();
-    let is_first = name.matches('.').count() >= options.ndots;
-    names.insert(if is_first { 0 } else { names.len() }, name.to_owned());
-    names
 }
 
 /// Boxed, so that the tools do not compile the resolver again.

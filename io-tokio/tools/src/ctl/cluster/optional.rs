@@ -4,9 +4,8 @@ use quorate_io_tokio::resolver;
 
 use crate::command_line::Failure;
 
-/// The words of glibc, musl and macOS for an unknown name. The error has no kind of its own.
-const NO_SUCH_NAME: [&str; 4] =
-    ["not known", "No address associated", "does not resolve", "no usable address"];
+/// The words of glibc, macOS and our own resolver for an unknown name. The error has no kind of its own.
+const NO_SUCH_NAME: [&str; 2] = ["not known", "No address associated"];
 
 /// Turns the failure into a warning, if hosts are named and none of them exists.
 pub(super) async fn excuse(mut failure: Failure, hosts: &[String]) -> Result<(), Failure> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use quorate_io_tokio::address::{Address, Url};
 use quorate_io_tokio::cli::Review;
 use quorate_io_tokio::cli::settings::Settings;
+use quorate_io_tokio::resolver;
 use quorate_io_tokio::tls::Keyring;
 use quorate_io_tokio::tokens::Tokens;
 use quorate_io_tokio::transport::Dialer;
@@ -90,7 +91,8 @@ fn open_keys(settings: &Settings) -> Result<Option<Keyring>, String> {
 
 async fn takes_connections(url: &Url) -> bool {
     let Address::Port { host, port } = &url.place else { return false };
-    matches!(timeout(ANSWER_MAX, TcpStream::connect((host.as_str(), *port))).await, Ok(Ok(_)))
+    let connect = async { TcpStream::connect(&resolver::resolve(host, *port).await?[..]).await };
+    matches!(timeout(ANSWER_MAX, connect).await, Ok(Ok(_)))
 }
 
 pub(super) fn flags(member: &Seen, review: &Review) -> Vec<Row> {

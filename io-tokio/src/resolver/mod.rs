@@ -1,5 +1,7 @@
 //! Asks the system's resolver for the addresses of a host.
 
+mod own;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::path::Path;
@@ -7,15 +9,26 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+pub(crate) use own::full_names;
+
 /// Blocks until the resolver answers.
 pub(crate) fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-    let ask = || (host, port).to_socket_addrs().map(Iterator::collect);
+    let ask = || ask(host, port);
     if !host.eq_ignore_ascii_case("localhost") {
         return ask();
     }
     // The default URLs name `localhost`. In an empty root, the resolver would ask DNS for it.
     let listed = Path::new("/etc/hosts").exists().then(ask).and_then(Result::ok);
     Ok(listed.unwrap_or_else(|| vec![(Ipv4Addr::LOCALHOST, port).into()]))
+}
+
+fn ask(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    // Only the C library reads the zone of an IPv6 address.
+    let is_address = host.contains(':') || host.parse::<IpAddr>().is_ok();
+    if is_address || !cfg!(target_env = "musl") {
+        return (host, port).to_socket_addrs().map(Iterator::collect);
+    }
+    Ok(own::look_up(host)?.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
 }
 
 /// Waits for the resolver on another thread, which goes on if this future is dropped.
