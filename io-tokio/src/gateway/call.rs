@@ -62,7 +62,7 @@ impl Gateway {
     {
         let converter = self.converter(&caller.metadata);
         let request = caller.request(messages);
-        let mut stub = Grpc::new(self.0.services.clone()).max_decoding_message_size(usize::MAX);
+        let mut stub = Grpc::new(self.0.backend.clone()).max_decoding_message_size(usize::MAX);
         let answer = stub.streaming(request, route.path.clone(), AsBytes).await;
         let answer = answer.map_err(|status| route.refused(status))?;
         let (head, mut rest, mut extensions) = answer.into_parts();

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
+use super::backend::Backend;
 use super::json;
 use super::shapes::Shape;
-use crate::grpc::Services;
 
 /// Most bytes converted on a serving thread, which takes a tenth of a millisecond.
 const HERE_BYTES_MAX: usize = 64 << 10;
@@ -15,13 +15,13 @@ const HERE_BYTES_MAX: usize = 64 << 10;
 /// Converts the messages of one client.
 #[derive(Clone)]
 pub(super) struct Converter {
-    services: Services,
+    backend: Backend,
     metadata: MetadataMap,
 }
 
 impl Converter {
-    pub(super) const fn new(services: Services, metadata: MetadataMap) -> Self {
-        Self { services, metadata }
+    pub(super) const fn new(backend: Backend, metadata: MetadataMap) -> Self {
+        Self { backend, metadata }
     }
 
     /// Reads the message at the beginning of a text. While it waits, it counts as an incomplete
@@ -30,11 +30,11 @@ impl Converter {
         if text.len() <= HERE_BYTES_MAX {
             return json::read(shape, &text);
         }
-        let mut arrival = self.services.arrival();
+        let mut arrival = self.backend.arrival();
         arrival.hold(text.len());
         let read = async {
-            self.services.check_name(&self.metadata).await?;
-            self.services.work_in_background(move || json::read(shape, &text)).await?
+            self.backend.check_name(&self.metadata).await?;
+            self.backend.convert(move || json::read(shape, &text)).await?
         };
         arrival.or_refused(read).await?
     }
@@ -47,9 +47,7 @@ impl Converter {
     ) -> Result<Bytes, Status> {
         match message.len() <= HERE_BYTES_MAX {
             true => json::message(shape, &message),
-            false => {
-                self.services.work_in_background(move || json::message(shape, &message)).await?
-            }
+            false => self.backend.convert(move || json::message(shape, &message)).await?,
         }
     }
 }

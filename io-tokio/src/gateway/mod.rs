@@ -32,6 +32,7 @@
 #[doc(hidden)]
 pub use crate::released::in_gateway::*;
 
+mod backend;
 mod call;
 mod convert;
 mod input;
@@ -53,6 +54,7 @@ use tonic::{Code, Status};
 
 use crate::grpc::{FROM_GATEWAY, Services};
 use crate::transport::{CertifiedName, InputEnd};
+use backend::Backend;
 use call::{Answers, Refused};
 use convert::Converter;
 use routes::Route;
@@ -69,15 +71,31 @@ const JSON_GROWTH_MAX: usize = 4;
 pub struct Gateway(Arc<Inner>);
 
 struct Inner {
-    services: Services,
+    backend: Backend,
     json_bytes_max: usize,
 }
 
 impl Gateway {
     /// Creates a gateway to services that accept messages of at most so many bytes.
     pub fn new(services: Services, message_bytes_max: usize) -> Self {
+        Self::with_backend(Backend::Member(services), message_bytes_max)
+    }
+
+    /// Creates a gateway before a function that answers gRPC calls.
+    #[cfg(feature = "internal")]
+    pub fn before(
+        answer: impl Fn(Request<Body>) -> future::BoxFuture<'static, Response<Body>>
+        + Send
+        + Sync
+        + 'static,
+        message_bytes_max: usize,
+    ) -> Self {
+        Self::with_backend(Backend::Proxy(Arc::new(answer), <_>::default()), message_bytes_max)
+    }
+
+    fn with_backend(backend: Backend, message_bytes_max: usize) -> Self {
         let json_bytes_max = message_bytes_max.saturating_mul(JSON_GROWTH_MAX);
-        Self(Arc::new(Inner { services, json_bytes_max }))
+        Self(Arc::new(Inner { backend, json_bytes_max }))
     }
 
     /// Whether a path belongs to the gateway, even if it has no such route.
@@ -101,7 +119,7 @@ impl Gateway {
         match self.answer_post(request).await {
             Ok(answer) => answer,
             Err(refused)
-                if refused.status.code() == Code::Unavailable && self.0.services.is_disk_full() =>
+                if refused.status.code() == Code::Unavailable && self.0.backend.is_disk_full() =>
             {
                 reply::refused(&refused).map(reply::broken_off)
             }
@@ -113,7 +131,7 @@ impl Gateway {
     /// gateway ignores.
     fn is_misnamed<B>(&self, request: &Request<B>) -> bool {
         let name = request.extensions().get::<CertifiedName>();
-        name.is_some_and(|name| !name.0.is_empty()) && self.0.services.is_auth_enabled()
+        name.is_some_and(|name| !name.0.is_empty()) && self.0.backend.is_auth_enabled()
     }
 
     async fn answer_post(&self, mut request: Request<Incoming>) -> Result<Response<Body>, Refused> {
@@ -146,7 +164,7 @@ impl Gateway {
         let body = request.into_body();
         let bytes_max = self.0.json_bytes_max;
         let converter = self.converter(&caller.metadata);
-        let arrival = self.0.services.arrival();
+        let arrival = self.0.backend.arrival();
         if route.is_client_streaming {
             let messages =
                 input::messages(input::pieces(body), route.takes, converter, bytes_max, arrival);
@@ -160,7 +178,7 @@ impl Gateway {
 
     /// The converter for the messages of a call with this metadata.
     fn converter(&self, metadata: &MetadataMap) -> Converter {
-        Converter::new(self.0.services.clone(), metadata.clone())
+        Converter::new(self.0.backend.clone(), metadata.clone())
     }
 }
 

@@ -141,7 +141,7 @@ impl Conversation {
     ) -> Result<stream::BoxStream<'static, Bytes>, Refused> {
         let route = find(&self.path)?;
         let bytes_max = self.gateway.0.json_bytes_max;
-        let arrival = self.gateway.0.services.arrival();
+        let arrival = self.gateway.0.backend.arrival();
         let converter = self.gateway.converter(&self.caller.metadata);
         let answers = if route.is_client_streaming {
             let messages = input::messages(pieces, route.takes, converter, bytes_max, arrival);

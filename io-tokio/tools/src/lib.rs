@@ -13,7 +13,7 @@
 //!
 //! | Command | Module | Like |
 //! |---|---|---|
-//! | `quorate dev` | `dev`: a throw-away cluster for tests | |
+//! | `quorate dev` | `dev`: a throw-away cluster for tests, also with faults | |
 //! | `quorate ctl` | [`ctl`]: the client | `etcdctl` |
 //! | `quorate utl` | [`utl`]: work on the files of a stopped member | `etcdutl` |
 //! | `quorate secret` | `secret`: the secret file, and certificates from it | |

@@ -1,5 +1,7 @@
 //! `quorate dev`: its command, its output, and that it leaves nothing behind.
 
+mod chaos;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;

@@ -8,6 +8,7 @@
 //! Invariant: the members, their data and the command end with this process, even if it is killed;
 //! and this process ends with its parent.
 
+mod chaos;
 mod cleaner;
 
 use std::ffi::OsString;
@@ -19,7 +20,7 @@ use std::time::Duration;
 use clap::{CommandFactory as _, Parser};
 use quorate_io_tokio::embed::{Cluster, Server};
 use rustix::process::{Signal, kill_process};
-use tokio::process::Child;
+use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 use crate::command_line::child::{self, become_command, code_of_signal, exit_code};
@@ -40,8 +41,12 @@ const GRACE: Duration = Duration::from_secs(5);
     about = "Starts a throw-away cluster on free ports, for tests.",
     after_help = "With a command, the cluster ends with it, and the command's exit status is \
                   returned.\nWithout one, it runs until Ctrl-C, or until its parent process \
-                  ends. Its data is removed.\n\nExample:\n  quorate dev --members 3 -- quorate \
-                  ctl member list"
+                  ends. Its data is removed.\n\nWith --chaos, each run has an empty store, with \
+                  faults at ETCDCTL_ENDPOINTS and none at\nCALM_ENDPOINTS. The exit code is 0 if \
+                  nothing fails, 1 if the command fails under a fault,\n2 if no fault could be \
+                  tried, 3 if it hangs, 4 if a signal ends it, and 5 if equal runs \
+                  differ.\n\nExamples:\n  quorate dev --members 3 -- quorate ctl member list\n  \
+                  quorate dev --chaos -- pytest test_registry.py"
 )]
 struct Arguments {
     /// number of members, 1 to 9
@@ -54,12 +59,17 @@ struct Arguments {
     /// be the cleaner of another `quorate dev`
     #[arg(long, hide = true)]
     cleaner: bool,
+    /// be the supervisor of a command under chaos
+    #[arg(long, hide = true)]
+    supervisor: bool,
     /// become the command, which ends with the tool of this process ID
     #[arg(long, hide = true)]
     child_of: Option<u32>,
     /// command to run, with the endpoints in ETCDCTL_ENDPOINTS
     #[arg(last = true)]
     command: Vec<OsString>,
+    #[command(flatten)]
+    chaos: chaos::Flags,
 }
 
 /// The declaration, for completions and manual pages.
@@ -71,7 +81,12 @@ pub(crate) fn declared() -> clap::Command {
 pub(crate) fn main(words: &[OsString]) -> ExitCode {
     let arguments = match Arguments::try_parse_from(words) {
         Ok(arguments) => arguments,
-        Err(error) => return flags::print_usage(&error),
+        Err(error) => {
+            let code = flags::print_usage(&error);
+            let has_chaos = words.iter().take_while(|it| *it != "--").any(|it| it == "--chaos");
+            // There, the usual code means that a fault was found.
+            return if has_chaos && error.use_stderr() { chaos::NOTHING_RUN.into() } else { code };
+        }
     };
     if let (Some(parent), [program, words @ ..]) = (arguments.child_of, &arguments.command[..]) {
         return become_command(parent, program, words).end();
@@ -82,9 +97,15 @@ pub(crate) fn main(words: &[OsString]) -> ExitCode {
 
 /// Returns the exit code.
 async fn run(arguments: &Arguments) -> Result<u8, Failure> {
+    if arguments.chaos.chaos {
+        return chaos::main(&arguments.chaos, &arguments.command).await;
+    }
     let mut signals = Signals::new()?;
     if arguments.cleaner {
         return cleaner::run().map(|()| 0).map_err(|error| Failure::new(error.to_string()));
+    }
+    if arguments.supervisor {
+        return chaos::supervisor::run(&arguments.command).await.map_err(cannot("run the command"));
     }
     let cleaner = Cleaner::start().map_err(cannot("start"))?;
     let builder = Server::builder().data_dir(&cleaner.folder).console();
@@ -129,15 +150,18 @@ async fn failure(cluster: &Cluster) -> Failure {
     Failure::new(format!("member m{number} has stopped: {stopped}"))
 }
 
-/// Starts the command. It finds this program as `quorate`, even if that is not installed.
 fn spawn(words: &[OsString], cluster: &Cluster) -> io::Result<Child> {
-    let own = std::env::current_exe()?;
     let mut command = child::command(words)?;
-    command.env("ETCDCTL_ENDPOINTS", cluster.endpoints().join(","));
-    let folder = own.parent().map(ToOwned::to_owned);
+    extend_path(&mut command)?;
+    command.env("ETCDCTL_ENDPOINTS", cluster.endpoints().join(",")).spawn()
+}
+
+/// Lets the command find this program as `quorate`, even if that is not installed.
+fn extend_path(command: &mut Command) -> io::Result<()> {
+    let folder = std::env::current_exe()?.parent().map(ToOwned::to_owned);
     let extended = |path| std::env::join_paths(std::env::split_paths(&path).chain(folder)).ok();
     command.envs(std::env::var_os("PATH").and_then(extended).map(|path| ("PATH", path)));
-    command.spawn()
+    Ok(())
 }
 
 /// Waits for the command, and passes a signal on to it. The cluster runs until it has ended.

@@ -4,7 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::{Cluster, Member};
+use quorate_test_harness::ignore;
+
+use super::{Cluster, Member, program};
 
 /// The link that `BAD_BLOCKS` names has a pattern of paths as its target.
 const SOURCE: &str = r#"
@@ -35,6 +37,10 @@ ssize_t pread64(int descriptor, void *buffer, size_t length, off_t offset) {
 
 /// Loads the library into all members, from their next start on.
 pub(crate) fn prepare(cluster: &mut Cluster) {
+    let libraries = Command::new("ldd").arg(program()).output().unwrap().stdout;
+    if String::from_utf8_lossy(&libraries).contains("statically linked") {
+        ignore("a static program loads no library");
+    }
     let [source, library] = ["bad_blocks.c", "bad_blocks.so"].map(|name| cluster.dir().join(name));
     fs::write(&source, SOURCE).unwrap();
     let mut compile = Command::new("cc");

@@ -195,7 +195,7 @@ async fn wait_for_last_lines(readers: &[Pid]) {
 }
 
 /// Sends a signal to each descendant, once. Most of them are in `group`.
-pub(crate) fn signal_all(group: Pid, signal: Signal) {
+pub fn signal_all(group: Pid, signal: Signal) {
     let all = descendants().into_iter();
     let (inside, outside): (Vec<_>, Vec<_>) = all.partition(|it| getpgid(Some(*it)) == Ok(group));
     // A signal to the group also reaches a process that was forked just now. The ID of an empty

@@ -4,7 +4,7 @@ use quorate_io_tokio::resolver;
 
 use crate::command_line::Failure;
 
-/// The words of glibc, macOS and our own resolver for an unknown name. The error has no kind of its own.
+/// The words of all resolvers for an unknown name. The error has no kind of its own.
 const NO_SUCH_NAME: [&str; 2] = ["not known", "No address associated"];
 
 /// Turns the failure into a warning, if hosts are named and none of them exists.
