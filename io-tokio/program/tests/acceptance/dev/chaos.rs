@@ -122,6 +122,33 @@ fn json_clients_get_the_faults_too() {
 }
 
 #[test]
+fn every_call_of_locks_and_elections_can_lose_its_answer() {
+    find_client("curl");
+    // The lease 7 gives both of them the key `k/7`.
+    let script = r#"post lease/grant '{"ID":7,"TTL":600}'
+        post lock/lock '{"name":"aw==","lease":7}'; post lock/unlock '{"key":"ay83"}'
+        post election/campaign '{"name":"aw==","lease":7}'
+        leader='{"leader":{"name":"aw==","key":"ay83","rev":4,"lease":7}}'
+        post election/proclaim "$leader"; post election/resign "$leader""#;
+    let schedule: String = (1..=5).map(|it| format!("lose at write {it} to k/*\n")).collect();
+    let said = Project::new().replay(&schedule, script);
+    said.expect(0, &["Faults that happened: 5 of 5"]);
+    assert_eq!(said.1.matches("request timed out").count(), 5);
+}
+
+#[test]
+fn failure_is_listed_if_a_signal_comes_before_its_repeats() {
+    let project = Project::new();
+    let script = "quorate ctl put k 1 || { mkdir once || { touch up; sleep 999; }; false; }";
+    let mut chaos = Following::start(project.script("--timeout=10m", script));
+    wait_for("the first repeat runs", || project.path("up").exists());
+    chaos.signal(Signal::TERM);
+    let listed = "  lose at write 1 to k: the search has ended before that";
+    assert_eq!(chaos.next_lines(2), ["Failed runs that are not confirmed:", listed]);
+    assert_eq!(chaos.wait().code(), Some(143));
+}
+
+#[test]
 fn clients_find_only_the_proxy_in_the_list_of_members() {
     let script = "quorate ctl put k 1; quorate ctl member list | grep -F \", $ETCDCTL_ENDPOINTS,\"";
     Project::new().replay("lose at write 1 to k", script).expect(0, &["Nothing failed"]);

@@ -57,15 +57,21 @@ impl Finding {
         let Observed { faults, watches, leases, .. } = &failed.observed;
         let mut text = format!("{run} fails, and again in {rate} repeats:  {}\n", describe(faults));
         text += &explain(failed, true);
-        _ = writeln!(
-            text,
-            "  The client made {watches} watches and {leases} leases, and in a calm run {} and {}.",
-            calm.watches, calm.leases
-        );
+        for (what, count, calm) in
+            [("Watches", watches, calm.watches), ("Leases", leases, calm.leases)]
+        {
+            if *count != calm {
+                _ = writeln!(
+                    text,
+                    "  {what} that the client has made: {count}, and in a calm run {calm}."
+                );
+            }
+        }
         text += &advise(faults);
         let words: Vec<_> = command.iter().map(|word| word.to_string_lossy()).collect();
         let command = shlex::try_join(words.iter().map(AsRef::as_ref)).unwrap_or_default();
-        let comment = format!("# This failed in {rate} repeats of: {}", command.escape_debug());
+        let in_one_line = command.replace(char::is_control, " ");
+        let comment = format!("# This failed in {rate} repeats of: {in_one_line}");
         _ = match save(faults, &comment) {
             Ok(file) => {
                 let flags = flags.for_replay();
@@ -85,8 +91,9 @@ impl Finding {
 
     fn new(failed: &Outcome, text: String) -> Self {
         let Observed { faults, warnings, .. } = &failed.observed;
+        // A client that has missed a change or repeated a transaction has not given up.
         let is_silent = failed.end == End::Exited(0)
-            || warnings.keys().any(|(suspicion, _)| *suspicion == Suspicion::MissedChange);
+            || warnings.keys().any(|(suspicion, _)| *suspicion != Suspicion::KeyNotBack);
         let follows_error = !is_silent && faults.iter().any(|fault| fault.kind.fails_calls());
         Self { faults: faults.clone(), end: failed.end, follows_error, text }
     }
@@ -193,8 +200,8 @@ pub(super) struct Summary {
     pub(super) planned_faults: usize,
     pub(super) made_faults: usize,
     pub(super) findings: Vec<Finding>,
-    /// Each fault that was planned, and whether it has happened in any run.
-    pub(super) has_happened: BTreeMap<Fault, bool>,
+    /// Each fault that was planned, and whether any run has got to its place.
+    pub(super) is_reached: BTreeMap<Fault, bool>,
     /// The faults of failed runs that are no findings, with the reasons.
     pub(super) unconfirmed: Vec<(Vec<Fault>, String)>,
     /// The warnings of runs that have passed.
@@ -214,7 +221,7 @@ impl Summary {
             planned_faults: 0,
             made_faults: 0,
             findings: Vec::new(),
-            has_happened: BTreeMap::new(),
+            is_reached: BTreeMap::new(),
             unconfirmed: Vec::new(),
             warnings: Warnings::new(),
             notes: BTreeSet::new(),
@@ -251,7 +258,7 @@ impl Summary {
     }
 
     fn list_untried(&self) -> Vec<String> {
-        let missed = self.has_happened.iter().filter(|(_, has_happened)| !**has_happened);
+        let missed = self.is_reached.iter().filter(|(_, is_reached)| !**is_reached);
         let missed = missed.map(|(fault, _)| format!("{fault}: no run has got there"));
         self.notes.iter().cloned().chain(missed).collect()
     }

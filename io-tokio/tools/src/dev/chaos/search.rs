@@ -59,8 +59,8 @@ impl<'a> Search<'a> {
         }
         if made < faults.len() {
             return Err(nothing_run(format!(
-                "{}, but only {made} of the schedule's {} faults have happened. Check their keys \
-                 and numbers, or search again",
+                "{}, but only {made} of the schedule's {} faults have happened. The list above \
+                 says why",
                 report::describe_end(outcome.end),
                 faults.len()
             )));
@@ -146,15 +146,30 @@ impl<'a> Search<'a> {
     async fn examine(&mut self, name: &str, faults: &[Fault]) -> Result<(), Failure> {
         let is_cleared = expiries(faults).any(|place| self.cleared.contains(place));
         let lease_end = if is_cleared { LeaseEnd::Pause } else { LeaseEnd::Revoke };
-        let mut outcome = self.run(name, faults, lease_end).await?;
+        let outcome = self.run(name, faults, lease_end).await?;
         self.count(faults, &outcome);
         if !self.has_failed(&outcome) {
             return Ok(());
         }
         let faults = outcome.observed.faults.clone();
-        if faults.is_empty() && outcome.observed.obstacles.is_empty() {
+        if faults.is_empty() && outcome.observed.impossible.is_empty() {
             return self.check_calm(&outcome);
         }
+        let ended = self.find_cause(name, outcome, lease_end).await;
+        if ended.as_ref().is_err_and(|failure| failure.code != RUNS_DIFFER) {
+            self.summary.unconfirmed.push((faults, "the search has ended before that".to_owned()));
+        }
+        ended
+    }
+
+    /// Makes a finding of a failed run, unless that was chance, or the fault was unfair.
+    async fn find_cause(
+        &mut self,
+        name: &str,
+        mut outcome: Outcome,
+        lease_end: LeaseEnd,
+    ) -> Result<(), Failure> {
+        let faults = outcome.observed.faults.clone();
         if lease_end == LeaseEnd::Revoke && expiries(&faults).next().is_some() {
             let paused = self.run("  with a pause", &faults, LeaseEnd::Pause).await?;
             if expiries(&paused.observed.faults).next().is_none() {
@@ -236,6 +251,9 @@ impl<'a> Search<'a> {
         let result = match outcome.end {
             End::TimedOut(_) => "HANGS, and is killed",
             End::Exited(_) if self.has_failed(&outcome) => "FAILS",
+            End::Exited(_) if !outcome.observed.impossible.is_empty() => {
+                "a fault is not made; ends"
+            }
             End::Exited(_) => "passes",
         };
         eprintln!("{name}: {what}: {result} after {:.1} s", outcome.time.as_secs_f64());
@@ -250,13 +268,14 @@ impl<'a> Search<'a> {
 
     /// Adds a planned run to the summary.
     fn count(&mut self, planned: &[Fault], outcome: &Outcome) {
-        let Observed { faults, obstacles, warnings, .. } = &outcome.observed;
+        let Observed { faults, impossible, obstacles, warnings, .. } = &outcome.observed;
         self.summary.runs += 1;
         self.summary.planned_faults += planned.len();
         self.summary.made_faults += faults.len();
         self.summary.notes.extend(obstacles.iter().cloned());
         for fault in planned {
-            *self.summary.has_happened.entry(fault.clone()).or_default() |= faults.contains(fault);
+            let is_reached = faults.contains(fault) || impossible.contains(fault);
+            *self.summary.is_reached.entry(fault.clone()).or_default() |= is_reached;
         }
         if self.has_failed(outcome) || faults.is_empty() {
             return;

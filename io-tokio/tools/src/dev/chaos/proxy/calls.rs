@@ -10,33 +10,22 @@ use http::{Request, Response};
 use prost::Message as _;
 use quorate_io_tokio::grpc::AsBytes;
 use quorate_proto::etcdserverpb::{
-    CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
-    LeaseRevokeRequest, MemberListRequest, MemberListResponse, PutRequest, RangeRequest,
-    TxnRequest,
+    CompactionRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest,
+    MemberListRequest, MemberListResponse,
 };
-use quorate_proto::v3electionpb::CampaignRequest;
-use quorate_proto::v3lockpb::LockRequest;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding;
 use tonic::server::Grpc;
 use tonic::{Status, Streaming};
 
+use super::super::record::CALLS_WITH_KEYS;
 use super::super::store::{Messages, Store};
 use super::{Proxy, REQUEST_BYTES_MAX, leases, watches};
 use crate::client::{Refusal, Rpc as _, text_of};
 
-/// The calls with one request that the record sees.
-const RECORDED: [&str; 9] = [
-    RangeRequest::PATH,
-    PutRequest::PATH,
-    DeleteRangeRequest::PATH,
-    TxnRequest::PATH,
-    CompactionRequest::PATH,
-    LeaseGrantRequest::PATH,
-    LeaseRevokeRequest::PATH,
-    LockRequest::PATH,
-    CampaignRequest::PATH,
-];
+/// The calls that get no faults, but help to understand a report.
+const ALSO_RECORDED: [&str; 3] =
+    [CompactionRequest::PATH, LeaseGrantRequest::PATH, LeaseRevokeRequest::PATH];
 
 pub(super) fn answer(
     proxy: Arc<Proxy>,
@@ -71,7 +60,7 @@ fn route(
                 let list = store.exchange(path, only(&mut requests).await?).await?;
                 name_only_proxy(list, &proxy.url)?
             }
-            name if RECORDED.contains(&name) => {
+            name if CALLS_WITH_KEYS.contains(&name) || ALSO_RECORDED.contains(&name) => {
                 exchange(&proxy, &store, path, only(&mut requests).await?).await?
             }
             _ => return store.open(path, requests).await,

@@ -22,6 +22,8 @@ use crate::client::Rpc as _;
 
 /// Longest TTL for which the command is paused.
 const PAUSE_MAX: Duration = Duration::from_secs(120);
+/// A longer pause is announced.
+const SILENT_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Time after its TTL in which the store must have ended a lease that nobody renews.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -96,6 +98,11 @@ async fn pause_until_expired(proxy: &Proxy, store: &Store, lease: i64) -> Result
         return Err(format!(
             "a TTL of {ttl:?} is too long to wait for; use a shorter one in tests"
         ));
+    }
+    if ttl > SILENT_PAUSE_MAX {
+        eprintln!(
+            "  The command is paused for its lease's TTL of {ttl:?}. A shorter TTL saves time."
+        );
     }
     let began = Instant::now();
     proxy.orders.send(Order::Pause);

@@ -7,10 +7,27 @@ use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader, TxnRequest, TxnResponse,
 };
-use quorate_proto::v3electionpb::{CampaignRequest, CampaignResponse};
-use quorate_proto::v3lockpb::{LockRequest, LockResponse};
+use quorate_proto::v3electionpb::{
+    CampaignRequest, CampaignResponse, ProclaimRequest, ProclaimResponse, ResignRequest,
+    ResignResponse,
+};
+use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 use crate::client::Rpc;
+
+const PROCLAIM: &str = "/v3electionpb.Election/Proclaim";
+/// The calls that concern keys, and have one response.
+pub(in crate::dev::chaos) const CALLS_WITH_KEYS: [&str; 9] = [
+    RangeRequest::PATH,
+    PutRequest::PATH,
+    DeleteRangeRequest::PATH,
+    TxnRequest::PATH,
+    LockRequest::PATH,
+    UnlockRequest::PATH,
+    CampaignRequest::PATH,
+    PROCLAIM,
+    ResignRequest::PATH,
+];
 
 /// The keys of a read or a watch, as etcd names them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,13 +79,29 @@ impl Effects {
             ),
             TxnRequest::PATH => effects.add_transaction(get(request)?, get(response)?),
             LockRequest::PATH => {
-                let key = get::<LockResponse>(response)?.key;
-                effects.attach(get::<LockRequest>(request)?.lease, &key);
+                let locked: LockResponse = get(response)?;
+                effects.write(locked.header, &locked.key, get::<LockRequest>(request)?.lease);
             }
+            UnlockRequest::PATH => effects.write(
+                get::<UnlockResponse>(response)?.header,
+                &get::<UnlockRequest>(request)?.key,
+                0,
+            ),
             CampaignRequest::PATH => {
-                let key = get::<CampaignResponse>(response)?.leader?.key;
-                effects.attach(get::<CampaignRequest>(request)?.lease, &key);
+                let elected: CampaignResponse = get(response)?;
+                let leader = elected.leader?;
+                effects.write(elected.header, &leader.key, leader.lease);
             }
+            PROCLAIM => effects.write(
+                get::<ProclaimResponse>(response)?.header,
+                &get::<ProclaimRequest>(request)?.leader?.key,
+                0,
+            ),
+            ResignRequest::PATH => effects.write(
+                get::<ResignResponse>(response)?.header,
+                &get::<ResignRequest>(request)?.leader?.key,
+                0,
+            ),
             _ => return None,
         }
         Some(effects)
@@ -82,9 +115,7 @@ impl Effects {
                 self.reads.push((range, read.revision));
             }
             (Request::RequestPut(put), Response::ResponsePut(done)) => {
-                self.note(done.header);
-                self.writes.push(put.key.to_vec());
-                self.attach(put.lease, &put.key);
+                self.write(done.header, &put.key, put.lease);
             }
             (Request::RequestDeleteRange(delete), Response::ResponseDeleteRange(done)) => {
                 self.note(done.header);
@@ -107,7 +138,9 @@ impl Effects {
         }
     }
 
-    fn attach(&mut self, lease: i64, key: &[u8]) {
+    fn write(&mut self, header: Option<ResponseHeader>, key: &[u8], lease: i64) {
+        self.note(header);
+        self.writes.push(key.to_vec());
         self.attached.extend((lease != 0).then(|| (lease, key.to_vec())));
     }
 

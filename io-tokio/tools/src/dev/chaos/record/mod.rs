@@ -18,6 +18,7 @@ use quorate_proto::etcdserverpb::{
 use super::plan::Passages;
 use super::schedule::{Fault, Kind, Step, pattern, printable};
 use crate::client::Rpc as _;
+pub(super) use effects::CALLS_WITH_KEYS;
 use effects::Effects;
 use injector::{Injector, PLACES_MAX};
 use timeline::Timeline;
@@ -54,6 +55,8 @@ pub(super) struct Observed {
     pub(super) passages: Passages,
     /// The faults that have happened, in their order.
     pub(super) faults: Vec<Fault>,
+    /// The faults that were due, but could not be made.
+    pub(super) impossible: Vec<Fault>,
     /// The faults and checks that could not be made, with the reasons.
     pub(super) obstacles: Vec<String>,
     pub(super) warnings: Warnings,
@@ -118,7 +121,7 @@ impl Record {
         for (range, asked) in effects.reads {
             self.watches.on_range_seen(range, if asked > 0 { asked } else { effects.revision });
         }
-        for key in effects.writes.iter().chain(effects.attached.iter().map(|(_, key)| key)) {
+        for key in &effects.writes {
             self.watches.on_key_seen(key, effects.revision);
             self.note_written(&pattern(key));
         }
@@ -248,6 +251,7 @@ impl Record {
     /// The proxy could not carry out a fault.
     pub(super) fn on_obstacle(&mut self, fault: &Fault, why: &str) {
         self.observed.faults.retain(|other| other != fault);
+        self.observed.impossible.push(fault.clone());
         self.observed.obstacles.push(format!("`{fault}` could not be made: {why}"));
     }
 
