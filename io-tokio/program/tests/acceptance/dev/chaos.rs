@@ -180,9 +180,25 @@ fn renewals_can_break_or_come_too_late() {
 
 #[test]
 fn replay_in_which_a_fault_is_missing_has_not_passed() {
-    let said = Project::new()
-        .replay("lose at write 1 to a\nlose at write 1 to b", "quorate ctl put a 1; :");
-    said.expect(2, &["only 1 of the schedule's 2 faults", "lose at write 1 to b: no run has got"]);
+    let project = Project::new();
+    for (second, listed) in [("b", "to b: no run has got there\n"), ("a", "has got there again")] {
+        let schedule = format!("lose at write 1 to a\nlose at write 1 to {second}");
+        fs::write(project.path("given.chaos"), schedule).unwrap();
+        let said = project.search("--schedule=given.chaos --junit=xml", "quorate ctl put a 1; :");
+        said.expect(2, &["only 1 of the schedule's 2 faults", listed]);
+        assert!(fs::read_to_string(project.path("xml")).unwrap().contains("<skipped/>"));
+    }
+}
+
+#[test]
+fn closed_outputs_change_neither_the_exit_code_nor_the_report() {
+    let project = Project::new();
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut chaos = project.script("--seeds=0 --timeout=10m --junit=xml", "quorate ctl put a 1");
+    let status = chaos.stdout(writer.try_clone().unwrap()).stderr(writer).status().unwrap();
+    assert_eq!(status.code(), Some(1));
+    assert!(fs::read_to_string(project.path("xml")).unwrap().contains("<failure "));
 }
 
 #[test]

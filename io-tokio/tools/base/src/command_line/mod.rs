@@ -109,7 +109,8 @@ impl Failure {
                 true => String::from_utf8_lossy(&quote::for_terminal(self.text.as_bytes())).into(),
                 false => self.text.clone(),
             };
-            eprintln!("Error: {text}");
+            // A closed output must not change the exit code.
+            let _ = writeln!(std::io::stderr(), "Error: {text}");
         }
         ExitCode::from(self.code)
     }

@@ -25,7 +25,7 @@ pub(super) mod supervisor;
 
 use std::ffi::OsString;
 use std::fs;
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -96,6 +96,11 @@ fn parse_minutes(text: &str) -> Result<Duration, String> {
     let time = Duration::try_from_secs_f64(minutes * 60.0).ok();
     time.filter(|time| !time.is_zero())
         .ok_or_else(|| "write a number above 0, such as 10".to_owned())
+}
+
+/// Shows a line of progress. The search goes on if nobody reads these lines any more.
+fn show(line: &str) {
+    let _ = writeln!(io::stderr(), "{line}");
 }
 
 fn nothing_run(text: impl Into<String>) -> Failure {

@@ -200,8 +200,8 @@ pub(super) struct Summary {
     pub(super) planned_faults: usize,
     pub(super) made_faults: usize,
     pub(super) findings: Vec<Finding>,
-    /// Each fault that was planned, and whether any run has got to its place.
-    pub(super) is_reached: BTreeMap<Fault, bool>,
+    /// Whether any run has got to each planned fault. The number counts equal faults before it.
+    pub(super) is_reached: BTreeMap<(Fault, usize), bool>,
     /// The faults of failed runs that are no findings, with the reasons.
     pub(super) unconfirmed: Vec<(Vec<Fault>, String)>,
     /// The warnings of runs that have passed.
@@ -259,7 +259,10 @@ impl Summary {
 
     fn list_untried(&self) -> Vec<String> {
         let missed = self.is_reached.iter().filter(|(_, is_reached)| !**is_reached);
-        let missed = missed.map(|(fault, _)| format!("{fault}: no run has got there"));
+        let missed = missed.map(|((fault, before), _)| {
+            let again = if *before > 0 { " again" } else { "" };
+            format!("{fault}: no run has got there{again}")
+        });
         self.notes.iter().cloned().chain(missed).collect()
     }
 
@@ -336,13 +339,18 @@ impl Summary {
         for (faults, why) in &self.unconfirmed {
             cases += &case("chaos.unconfirmed", &describe(faults), &error(why));
         }
-        let failures = self.findings.len();
+        let untried = self.list_untried();
+        for note in &untried {
+            cases += &case("chaos.not-tried", note, "<skipped/>");
+        }
+        let (failures, skipped) = (self.findings.len(), untried.len());
         let errors = self.unconfirmed.len() + usize::from(!ended.is_empty());
         format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n\
              <testsuite name=\"quorate dev --chaos\" tests=\"{}\" failures=\"{failures}\" \
-             errors=\"{errors}\" time=\"{:.3}\">\n{cases}</testsuite>\n</testsuites>\n",
-            1 + failures + self.unconfirmed.len(),
+             errors=\"{errors}\" skipped=\"{skipped}\" time=\"{:.3}\">\n\
+             {cases}</testsuite>\n</testsuites>\n",
+            1 + failures + skipped + self.unconfirmed.len(),
             self.began.elapsed().as_secs_f64(),
         )
     }

@@ -18,7 +18,7 @@ use super::record::Observed;
 use super::report::{self, Finding, Rate, Summary};
 use super::run::{End, Outcome, Runner};
 use super::schedule::{Fault, Kind, Place, describe};
-use super::{Flags, RUNS_DIFFER, nothing_run};
+use super::{Flags, RUNS_DIFFER, nothing_run, show};
 use crate::command_line::Failure;
 
 const SEEDS: u64 = 20;
@@ -256,7 +256,7 @@ impl<'a> Search<'a> {
             }
             End::Exited(_) => "passes",
         };
-        eprintln!("{name}: {what}: {result} after {:.1} s", outcome.time.as_secs_f64());
+        show(&format!("{name}: {what}: {result} after {:.1} s", outcome.time.as_secs_f64()));
         Ok(outcome)
     }
 
@@ -273,9 +273,11 @@ impl<'a> Search<'a> {
         self.summary.planned_faults += planned.len();
         self.summary.made_faults += faults.len();
         self.summary.notes.extend(obstacles.iter().cloned());
-        for fault in planned {
-            let is_reached = faults.contains(fault) || impossible.contains(fault);
-            *self.summary.is_reached.entry(fault.clone()).or_default() |= is_reached;
+        for (position, fault) in planned.iter().enumerate() {
+            let before = planned[..position].iter().filter(|it| *it == fault).count();
+            let is_reached =
+                faults.iter().chain(impossible).filter(|it| *it == fault).count() > before;
+            *self.summary.is_reached.entry((fault.clone(), before)).or_default() |= is_reached;
         }
         if self.has_failed(outcome) || faults.is_empty() {
             return;

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::super::schedule::{Fault, Kind};
+use super::super::show;
 use super::super::store::{Messages, Store};
 use super::super::supervisor::Order;
 use super::watches::end_at_error;
@@ -100,9 +101,9 @@ async fn pause_until_expired(proxy: &Proxy, store: &Store, lease: i64) -> Result
         ));
     }
     if ttl > SILENT_PAUSE_MAX {
-        eprintln!(
+        show(&format!(
             "  The command is paused for its lease's TTL of {ttl:?}. A shorter TTL saves time."
-        );
+        ));
     }
     let began = Instant::now();
     proxy.orders.send(Order::Pause);
