@@ -1,7 +1,8 @@
 # Three members for development, without TLS: docker compose up, or podman-compose up.
 #
-# Build the image first, as docs/install.md says. Other services of this file reach the members at
-# quorate-1:2379 to quorate-3:2379, and this machine at 127.0.0.1:12379, 22379 and 32379.
+# First build the image, or load and tag it, as docs/install.md says. Other services of this file
+# reach the members at quorate-1:2379 to quorate-3:2379, and this machine at 127.0.0.1:12379,
+# 22379 and 32379.
 x-member: &member
   image: quorate:latest
   command: [--join, "http://quorate-1,http://quorate-2,http://quorate-3"]
