@@ -312,7 +312,7 @@ impl Dialer {
     pub(crate) async fn wire(&self, url: &Url, protocol: &[u8]) -> Result<BoxedIo, DialError> {
         let DialTimeouts { connect, handshake, .. } = self.timeout;
         let late = |_| {
-            let why = "the host is down, a firewall drops packets, or DNS is slow";
+            let why = "the host is down, or a firewall drops packets, or DNS is slow";
             DialError::Unreachable(format!("no connection within {connect:?}; {why}"))
         };
         let place = self.address.as_ref().unwrap_or(&url.place);
