@@ -1,4 +1,4 @@
-//! What answers the gateway's calls: the services of this member, or a tool's proxy.
+//! The backend answers the gateway's calls. It is this member's services, or a tool's proxy.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What only Linux has. On any other system, each function refuses or finds nothing.
+//! This module has the calls that only Linux offers. Elsewhere, they refuse or do nothing.
 //!
 //! Files in `/proc` are also read elsewhere, by code that does without them.
 

@@ -206,9 +206,9 @@ pub(super) struct Summary {
     pub(super) unconfirmed: Vec<(Vec<Fault>, String)>,
     /// The warnings of runs that have passed.
     pub(super) warnings: Warnings,
-    /// What was not tried or not checked.
+    /// The faults and checks that were left out, with the reasons.
     pub(super) notes: BTreeSet<String>,
-    /// What has ended the search early.
+    /// The error or signal that has ended the search early.
     pub(super) failure: Option<Failure>,
 }
 

@@ -12,7 +12,7 @@ const KEY_CHARS_MAX: usize = 200;
 /// A hexadecimal word of this length is taken for an ID that changes from run to run.
 const ID_CHARS_MIN: usize = 8;
 
-/// What goes wrong.
+/// The kind of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     /// An event is withheld, the history is compacted beyond it, and the stream ends.

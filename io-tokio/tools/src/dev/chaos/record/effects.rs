@@ -1,4 +1,4 @@
-//! What a call has read and written, according to its request and its response.
+//! Finds the keys that a call has read and written, from its request and its response.
 
 use bytes::Bytes;
 use prost::Message;

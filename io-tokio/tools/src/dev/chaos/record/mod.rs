@@ -38,7 +38,7 @@ fn insert_within<K: Ord, V>(table: &mut BTreeMap<K, V>, key: K, value: V) -> boo
     has_room
 }
 
-/// What the store can see by itself. A correct client may also cause it.
+/// A sign of a bug that the store can see by itself. A correct client may also cause it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Suspicion {
     MissedChange,
@@ -49,7 +49,7 @@ pub(super) enum Suspicion {
 /// The text of a warning, by its suspicion and the pattern of its key.
 pub(super) type Warnings = BTreeMap<(Suspicion, String), String>;
 
-/// What is known of a run at its end.
+/// The observations of a whole run.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
     pub(super) passages: Passages,
