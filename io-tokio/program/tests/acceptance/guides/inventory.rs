@@ -28,10 +28,16 @@ const COMPARISONS: &str = "docs/internals/benchmarks.md";
 const NOT_RUN: &[(&str, &str, &str)] = &[
     ("README.md", "$ cargo sim run", "builds for minutes; .ci/readme-sim runs it"),
     ("README.md", "$ cargo sim --planted", "builds for minutes; .ci/readme-sim runs it"),
-    ("docs/chaos.md", "quorate dev --chaos", "takes minutes; dev::chaos:: runs the examples"),
+    ("docs/chaos.md", "quorate dev --chaos -- go", "takes minutes; dev::chaos:: runs it"),
+    ("docs/chaos.md", "quorate dev --chaos -- python3", "takes minutes; dev::chaos:: runs it"),
+    ("docs/chaos.md", "quorate dev --chaos --endpoints", "needs an etcd"),
     ("docs/chaos.md", "run 3 of", "the output of the command before it"),
-    ("docs/chaos.md", "// ", "dev::chaos:: runs the example in Go"),
-    ("docs/chaos.md", "# ", "dev::chaos:: runs the example in Python"),
+    ("docs/chaos.md", "// follow_test.go", "dev::chaos:: runs the example in Go"),
+    ("docs/chaos.md", "// wrong:", "dev::chaos:: runs the example in Go"),
+    ("docs/chaos.md", "// right:", "dev::chaos:: runs the example in Go"),
+    ("docs/chaos.md", "# test_register.py", "dev::chaos:: runs the example in Python"),
+    ("docs/chaos.md", "# wrong:", "dev::chaos:: runs the example in Python"),
+    ("docs/chaos.md", "# right:", "dev::chaos:: runs the example in Python"),
     ("docs/chaos.md", "compact at", "a unit test reads each kind of line"),
     ("docs/recover.md", "quorate ctl cluster recover", "join::leaderless:: loses the disks"),
     ("docs/emergency.md", "export ETCDCTL_", "guides::tls_cluster runs the page with such files"),
@@ -101,8 +107,7 @@ fn every_block_is_run_or_listed() {
     let mut unused: BTreeSet<_> = NOT_RUN.iter().collect();
     for page in pages().iter().filter(|page| !FOR_DEVELOPERS.contains(&page.as_str())) {
         for block in blocks(&read(page)) {
-            if let Some(at) = listed(page, &block) {
-                unused.remove(&NOT_RUN[at]);
+            if listed(page, &block).is_some_and(|at| unused.remove(&NOT_RUN[at])) {
                 continue;
             }
             let is_run = PAGES.contains(&page.as_str()) && !block.commands().is_empty();
