@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use super::{Sandbox, text};
+use super::{Sandbox, linked, text};
 use crate::support::following::Following;
 use crate::support::round::workspace;
 use crate::support::{Cluster, find_client, find_optional_client, free_addr, python, wait_for};
@@ -97,6 +97,19 @@ fn deaf_watcher_is_found_confirmed_saved_and_replayed() {
     assert!(junit.contains(r#"tests="2" failures="1" errors="0""#), "{junit}");
     assert_eq!(fs::read_to_string(project.path("compact-k.chaos")).unwrap(), "another file");
     project.search("--schedule=compact-k-2.chaos", WATCHER).expect(1, &["The replay fails"]);
+}
+
+#[test]
+fn search_goes_on_after_the_program_is_replaced() {
+    let project = Project::new();
+    let program = project.path("quorate");
+    // A file that this process has written may stay open in the child of another test.
+    assert!(Command::new("cp").arg(linked().program).arg(&program).status().unwrap().success());
+    let script = "cp quorate new && mv new quorate && until quorate ctl put a 1; do :; done";
+    let words = ["dev", "--chaos", "--seeds=0", "--timeout=10m", "--", "sh", "-c", script];
+    let mut search = project.sandbox.command(program.to_str().unwrap(), &words);
+    search.current_dir(project.folder.path());
+    Said::of(search).expect(0, &["Nothing failed"]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::future;
 use std::io::{self, PipeReader, Write as _};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_io_tokio::embed::{Cluster, Server};
@@ -51,6 +52,8 @@ pub(super) struct Outcome {
 pub(super) struct Runner<'a> {
     flags: &'a Flags,
     command: &'a [OsString],
+    /// The path of this program, which the system forgets once an upgrade has replaced the file.
+    program: PathBuf,
     signals: Signals,
     cleaner: Cleaner,
     pub(super) time_max: Duration,
@@ -62,9 +65,10 @@ impl<'a> Runner<'a> {
         command: &'a [OsString],
         signals: Signals,
     ) -> Result<Self, Failure> {
+        let program = std::env::current_exe().map_err(cannot("start"))?;
         let cleaner = Cleaner::start().map_err(cannot("start"))?;
         let time_max = flags.timeout.unwrap_or(FIRST_TIME_MAX);
-        Ok(Self { flags, command, signals, cleaner, time_max })
+        Ok(Self { flags, command, program, signals, cleaner, time_max })
     }
 
     /// An error ends the search. That of a signal has no text.
@@ -154,7 +158,7 @@ impl<'a> Runner<'a> {
         calm_endpoints: &str,
     ) -> io::Result<(Child, pipe::Receiver)> {
         let (output, writer) = io::pipe()?;
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(&self.program);
         command.args(["dev", "--supervisor", "--"]).args(self.command);
         command.env("ETCDCTL_ENDPOINTS", endpoint).env("CALM_ENDPOINTS", calm_endpoints);
         command.stdin(orders).stdout(writer.try_clone()?).stderr(writer);
