@@ -2,7 +2,8 @@
 
 use std::any::TypeId;
 
-use clap::{Arg, Command};
+use clap::builder::Resettable;
+use clap::{Arg, Command, Id};
 
 use super::*;
 use crate::command_line::mistakes::match_words;
@@ -31,7 +32,11 @@ fn walk(path: &str, command: &Command, visit: &mut impl FnMut(&str, &Command)) {
 
 /// The whole tree, with nothing required, so that only the tried mistake can be refused.
 fn tree() -> Command {
-    fn relax(command: Command) -> Command {
+    fn relax(mut command: Command) -> Command {
+        let groups: Vec<Id> = command.get_groups().map(|group| group.get_id().clone()).collect();
+        for id in groups {
+            command = command.mut_group(id, |group| group.requires(Resettable::Reset));
+        }
         command.mut_args(|arg| arg.required(false)).mut_subcommands(relax)
     }
     relax(completion::all_tools())

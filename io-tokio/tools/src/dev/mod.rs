@@ -17,13 +17,15 @@ use std::os::unix::process::parent_id;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
-use clap::{CommandFactory as _, Parser};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser};
+use quorate_io_tokio::cli::Called;
 use quorate_io_tokio::embed::{Cluster, Server};
 use rustix::process::{Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
 use crate::command_line::child::{self, become_command, code_of_signal, exit_code};
+use crate::command_line::mistakes::match_words;
 use crate::command_line::signals::{self, Ended};
 use crate::command_line::{Failure, flags, print, runtime};
 use cleaner::Cleaner;
@@ -79,7 +81,8 @@ pub(crate) fn declared() -> clap::Command {
 
 /// Runs the tool. The first word is its name.
 pub(crate) fn main(words: &[OsString]) -> ExitCode {
-    let arguments = match Arguments::try_parse_from(words) {
+    let matches = match_words(&declared(), words, Called::Quorate);
+    let arguments = match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
         Ok(arguments) => arguments,
         Err(error) => {
             let code = flags::print_usage(&error);

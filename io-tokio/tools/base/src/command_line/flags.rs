@@ -192,7 +192,8 @@ pub fn signed(
     number.map_err(|why| strconv_error("ParseInt", word, why))
 }
 
-fn unsigned(word: &str) -> Result<u64, String> {
+/// Parses a number without a sign, in the base of its prefix.
+pub fn unsigned(word: &str) -> Result<u64, String> {
     magnitude(word).map_err(|why| strconv_error("ParseUint", word, why))
 }
 

@@ -31,7 +31,7 @@ use std::time::Duration;
 
 use super::Signals;
 use crate::command_line::Failure;
-use crate::command_line::flags::duration;
+use crate::command_line::flags::{duration, unsigned};
 use run::Runner;
 use search::Search;
 
@@ -49,13 +49,13 @@ pub(super) struct Flags {
     #[arg(long, requires = "command", conflicts_with_all = ["members", "json"])]
     pub(super) chaos: bool,
     /// number of runs with several faults, after those with single ones [default: 20]
-    #[arg(long, value_name = "N", conflicts_with = "minutes")]
+    #[arg(long, value_name = "N", value_parser = unsigned, conflicts_with = "minutes")]
     seeds: Option<u64>,
     /// search for this many minutes, with as many seeds as fit
     #[arg(long, value_parser = parse_minutes)]
     minutes: Option<Duration>,
     /// first seed [default: 0]
-    #[arg(long, value_name = "SEED")]
+    #[arg(long, value_name = "SEED", value_parser = unsigned)]
     start: Option<u64>,
     /// run once with the faults in this file, and show the command's output
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seeds", "minutes", "start"])]
