@@ -110,21 +110,23 @@ fn frozen_member_keeps_the_connections_that_would_lose_a_watch() {
     let leader = leader_of(&cluster);
     let member = &cluster.members[(leader + 1) % 3];
     let relay = Relay::start(&[format!("--endpoints={}", cluster.endpoints())], None);
+    let id = member.api().status().unwrap().header.unwrap().member_id.to_string();
     let mut watch = wait_for_some("a watch at that member", || {
         let create = br#"{"create_request":{"key":"dw=="}}"#;
         let mut watch = Exchange::start(relay.addr, "POST /v3/watch", "", create);
         assert_eq!(watch.status(), 200);
-        let id = member.api().status().unwrap().header.unwrap().member_id;
-        watch.chunk().contains(&id.to_string()).then_some(watch)
+        watch.chunk().contains(&id).then_some(watch)
     });
-    let plain = Vec::from_iter((0..9).map(|_| TcpStream::connect(relay.addr).unwrap()));
-    plain.iter().for_each(|it| it.set_nonblocking(true).unwrap());
+    // A member that a busy machine holds up loses its turns, so only an answer proves the place.
+    let mut plain = wait_for_some("a connection without streams at that member", || {
+        let mut plain = Exchange::start(relay.addr, "POST /v3/kv/range", "", br#"{"key":"dw=="}"#);
+        plain.status();
+        plain.body().contains(&id).then_some(plain)
+    });
     // Meanwhile, the member tells the gateway of the watch.
     assert_eq!(watch.next(2 * SILENCE), Next::Silence);
     member.signal(Signal::STOP);
-    let is_reset =
-        |it: &TcpStream| it.peek(&mut [0]).is_err_and(|it| it.kind() == ErrorKind::ConnectionReset);
-    wait_for("a reset", || plain.iter().any(is_reset));
+    plain.wait_for_reset();
     member.signal(Signal::CONT);
     cluster.members[leader].api().put_until_acked("w", b"");
     assert!(watch.chunk().contains("events"));

@@ -55,6 +55,13 @@ impl Exchange {
         let _ = self.stream.get_ref().shutdown(Shutdown::Both);
     }
 
+    /// Waits until the connection is reset. Nothing else may arrive.
+    pub(crate) fn wait_for_reset(&mut self) {
+        self.wait_at_most(DEADLINE);
+        let read = self.stream.read(&mut [0]).map_err(|error| error.kind());
+        assert_eq!(read, Err(ErrorKind::ConnectionReset));
+    }
+
     fn wait_at_most(&self, time: Duration) {
         self.stream.get_ref().set_read_timeout(Some(time)).expect("a time above zero");
     }
