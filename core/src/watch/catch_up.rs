@@ -14,7 +14,15 @@ use super::watcher::{Slot, SyncState, Watcher};
 use crate::error::StorageFault;
 use crate::history::{History, ReadError, Span};
 use crate::ids::{Revision, StreamId};
+use crate::limits::CATCH_UP_BYTES_MAX;
 use crate::time::Time;
+
+/// Slices that a watcher scans after the index was of no use. Keys that have changed often will go
+/// on to do so, and a search that is given up costs more than a slice.
+const SCANS_AFTER_SEARCH: u8 = 32;
+/// Bytes of previous values after which a slice takes no further revision. They can be much larger
+/// than the records of the slice, such as those of deletions.
+const PREVIOUS_BYTES_MAX: usize = 2 * CATCH_UP_BYTES_MAX;
 
 /// The result of reading a slice.
 struct Slice {
@@ -42,16 +50,43 @@ impl From<ReadError> for SliceError {
 
 /// Returns events, the first revision not read, and the cost; `None` if a shared slice is better.
 fn read_sparse(
-    watcher: &Watcher,
+    watcher: &mut Watcher,
     until: Revision,
     portion: StepBudget,
     history: &dyn History,
 ) -> Result<Option<(Vec<Event>, Revision, usize)>, ReadError> {
+    if watcher.scans_left > 0 {
+        watcher.scans_left -= 1;
+        return Ok(None);
+    }
     let (records_max, bytes_max) = (portion.slice_records_max, portion.slice_bytes_max);
     let (span, mut events) =
         (Span { from: watcher.next, until, records_max, bytes_max }, Vec::new());
     let read = history.sparse_changes(span, &watcher.keys, &mut |_, event| events.push(event))?;
+    if read.is_none() {
+        watcher.scans_left = SCANS_AFTER_SEARCH;
+    }
     Ok(read.map(|(reached, cost)| (events, reached, cost)))
+}
+
+impl Slice {
+    /// Gives the events their previous values, and ends the slice early if those are large.
+    fn add_previous(&mut self, history: &dyn History) -> Result<(), StorageFault> {
+        let mut bytes = 0;
+        let mut last_revision = 0;
+        for (number, event) in self.events.iter_mut().enumerate() {
+            let revision = event.kv.as_ref().map_or(last_revision, |kv| kv.mod_revision);
+            if bytes >= PREVIOUS_BYTES_MAX && revision != last_revision {
+                self.reached = Revision(revision);
+                self.events.truncate(number);
+                break;
+            }
+            last_revision = revision;
+            event.prev_kv = read_previous(event, history)?;
+            bytes += event.prev_kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
+        }
+        Ok(())
+    }
 }
 
 impl Hub {
@@ -65,19 +100,21 @@ impl Hub {
         self.throttle.note_served(now);
     }
 
-    /// Catches watchers up, one slice each in turns, until the step's budget of records is used up;
-    /// the last slice may exceed it. Does nothing before it is due.
+    /// Catches watchers up, one slice each in turns, until the step's budget is used up; the last
+    /// slice may exceed it. Does nothing before it is due.
     pub fn step(&mut self, now: Time, history: &dyn History) -> Result<(), StorageFault> {
         if self.catching_up.is_empty() {
             return Ok(());
         }
         let Some(portion) = self.throttle.take(now, self.behind) else { return Ok(()) };
         let mut records_left = portion.records_max;
-        while records_left > 0 {
+        let mut slices_left = portion.slices_max;
+        while records_left > 0 && slices_left > 0 {
             let Some(id) = self.catching_up.pop_front() else { break };
             let Some(slot) = self.next_behind(id) else { continue };
             let records = self.catch_up(slot, portion, history)?;
             records_left = records_left.saturating_sub(records.max(1));
+            slices_left -= 1;
             self.answer_progress(id);
             self.list_running(id);
         }
@@ -148,7 +185,7 @@ impl Hub {
         portion: StepBudget,
         history: &dyn History,
     ) -> Result<Slice, SliceError> {
-        let Some(watcher) = self.watchers.get(slot) else {
+        let Some(watcher) = self.watchers.get_mut(slot) else {
             return Ok(Slice { events: Vec::new(), reached: self.revision.next(), records: 0 });
         };
         if watcher.next < history.compacted() {
@@ -166,12 +203,11 @@ impl Hub {
             slice.select(watcher.next, &watcher.keys)
         };
         events.retain(|event| watcher.options.accept(event));
+        let mut slice = Slice { events, reached, records: read + selected };
         if watcher.options.prev_kv {
-            for event in &mut events {
-                event.prev_kv = read_previous(event, history).map_err(SliceError::Fault)?;
-            }
+            slice.add_previous(history).map_err(SliceError::Fault)?;
         }
-        Ok(Slice { events, reached, records: read + selected })
+        Ok(slice)
     }
 
     fn cancel_compacted(&mut self, slot: Slot, compacted: Revision) {

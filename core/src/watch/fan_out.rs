@@ -59,6 +59,9 @@ impl Hub {
             return Ok(());
         }
         self.recent.push(changes);
+        if !self.catching_up.is_empty() {
+            self.throttle.note_applied(changes);
+        }
         let mut previous = Previous { history, read: Vec::new() };
         previous.read.resize(changes.events.len(), None);
         let mut result = Ok(());

@@ -284,6 +284,7 @@ impl Hub {
             options: WatchOptions::parse(request),
             sync_state: SyncState::Synced,
             is_idle: true,
+            scans_left: 0,
         })
     }
 

@@ -37,7 +37,8 @@ pub(super) fn touches(event: &Event, keys: &KeyRange) -> bool {
     event.kv.as_ref().is_some_and(|kv| keys.contains(&kv.key))
 }
 
-fn changes_bytes(changes: &Changes) -> usize {
+/// Bytes of keys and values in a revision.
+pub(super) fn changes_bytes(changes: &Changes) -> usize {
     changes.events.iter().map(event_bytes).sum()
 }
 

@@ -33,6 +33,8 @@ pub(super) struct Watcher {
     pub(super) sync_state: SyncState,
     /// Whether no events were sent since the last progress tick.
     pub(super) is_idle: bool,
+    /// Slices that it takes from the whole history before the index is searched for it again.
+    pub(super) scans_left: u8,
 }
 
 /// Options of a watch.

@@ -34,6 +34,7 @@ mod state_machine;
 mod timing;
 mod transcript;
 mod txn_requests;
+mod watch_catch_up;
 mod watch_history;
 mod watch_property;
 mod watch_scripts;

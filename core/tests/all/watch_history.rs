@@ -20,6 +20,8 @@ pub(crate) struct Memory {
     compacted: i64,
     /// Number of reads of history.
     pub(crate) reads: Cell<usize>,
+    /// Number of searches for the changes of some keys, all of which are given up.
+    pub(crate) searches: Cell<usize>,
     /// Whether every read fails.
     pub(crate) is_broken: bool,
 }
@@ -31,6 +33,7 @@ impl Memory {
             revision: 1,
             compacted: -1,
             reads: Cell::new(0),
+            searches: Cell::new(0),
             is_broken: false,
         }
     }
@@ -135,6 +138,16 @@ impl History for Memory {
             }
         }
         Ok(span.until.next())
+    }
+
+    fn sparse_changes(
+        &self,
+        _: Span,
+        _: &KeyRange,
+        _: &mut dyn FnMut(Revision, Event),
+    ) -> Result<Option<(Revision, usize)>, ReadError> {
+        self.searches.set(self.searches.get() + 1);
+        Ok(None)
     }
 
     fn kv_at(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>, ReadError> {
