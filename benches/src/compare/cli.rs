@@ -67,6 +67,13 @@ pub(crate) enum Command {
     },
     /// Measure the effect of difficult clients on others, and on memory
     Strain(StrainArgs),
+    /// Count the instructions, allocations and system calls of single calls, under Valgrind
+    ///
+    /// It fails if --quorate needs 3 % more of any of them than the earlier program.
+    Counts {
+        /// The earlier quorate binary, built with the same profile
+        before: PathBuf,
+    },
     /// Measure the rows of the performance page, and write its tables and the README's
     ///
     /// Run it in the checkout. With --rows, the other rows keep their saved figures.

@@ -74,11 +74,16 @@ impl LeanClient {
         let (begun, mut stats) = (Instant::now(), Stats::default());
         for call in calls {
             let called = Instant::now();
-            self.protocol.ask(&call, &mut self.out);
-            self.exchange(Some(&call)).await?;
+            self.call(&call).await?;
             stats.succeed(called.elapsed(), called - begun);
         }
         Ok(stats)
+    }
+
+    /// Makes one call, which must succeed.
+    pub(crate) async fn call(&mut self, call: &Call) -> Outcome<()> {
+        self.protocol.ask(call, &mut self.out);
+        self.exchange(Some(call)).await
     }
 
     async fn exchange(&mut self, call: Option<&Call>) -> Outcome<()> {

@@ -16,6 +16,7 @@
 //! - Not included: checks of correctness; the tests do that.
 
 mod cli;
+mod counts;
 mod data;
 mod figure;
 mod floor;
@@ -63,6 +64,7 @@ fn main() -> Outcome<()> {
         }
         Some(Command::Strain(ref strain)) => strain::run(&args, strain),
         Some(Command::Table { ref figures }) => join(&args, figures),
+        Some(Command::Counts { ref before }) => counts::run(&args, before),
         Some(Command::Page) => page::run(args),
         None => compare(&args, |_, _, _| true).map(drop),
     }
