@@ -49,6 +49,7 @@ mod state;
 mod store;
 mod stream;
 mod sweep;
+mod waits;
 
 use std::fmt;
 use std::sync::Arc;

@@ -28,13 +28,17 @@ use quorate_proto::etcdserverpb::WatchResponse;
 use tokio::sync::{mpsc, oneshot};
 
 use super::messages::{QueueLimits, ToState};
+use crate::metrics::Waits;
+
+/// The answer to a call. A success comes with what it has waited for.
+pub(super) type Answer<T> = Result<(T, Waits), Refusal>;
 
 /// Sends batches of answers to a thread.
 pub(super) type ThreadReplies = mpsc::UnboundedSender<Vec<Delivery>>;
 
 /// The address for the answer of a call.
 pub(super) struct ReplyTo<T> {
-    pub(super) caller: oneshot::Sender<Result<T, Refusal>>,
+    pub(super) caller: oneshot::Sender<Answer<T>>,
     /// The sender to the caller's thread; `None` if that thread does not batch.
     pub(super) thread_replies: Option<ThreadReplies>,
 }
@@ -48,8 +52,8 @@ pub(super) struct WatchSink {
 
 /// An answer and its caller, or a frame and its stream.
 pub(super) enum Delivery {
-    Call(oneshot::Sender<Result<Response, Refusal>>, Result<Response, Refusal>),
-    Read(oneshot::Sender<Result<View, Refusal>>, Result<View, Refusal>),
+    Call(oneshot::Sender<Answer<Response>>, Answer<Response>),
+    Read(oneshot::Sender<Answer<View>>, Answer<View>),
     Frame(StreamId, Arc<mpsc::Sender<WatchResponse>>, WatchResponse),
 }
 
@@ -201,7 +205,7 @@ mod tests {
         (ToState::Call { token, who, request, deadline: None, answer }, answered)
     }
 
-    type Answered = Result<Response, Refusal>;
+    type Answered = Answer<Response>;
 
     fn tokens(batch: &[ToState]) -> Vec<u64> {
         let token = |message: &ToState| match message {
@@ -230,7 +234,7 @@ mod tests {
         let mut outgoing = Outgoing::default();
         for message in batch {
             let ToState::Call { answer, .. } = message else { continue };
-            let good = Ok(Response::Put(PutResponse::default()));
+            let good = Ok((Response::Put(PutResponse::default()), Waits::default()));
             outgoing.add(answer.thread_replies.as_ref(), Delivery::Call(answer.caller, good));
         }
         assert_eq!(outgoing.batches.len(), 1);

@@ -19,7 +19,7 @@ use quorate_proto::peer::SnapshotChunk;
 use quorate_proto::raftpb;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::call_batches::{self, ReplyTo, WatchSink};
+use super::call_batches::{self, Answer, ReplyTo, WatchSink};
 use super::fitness::SharedFitness;
 use super::messages::{QueueLimits, ToReplica, ToState, ToStore};
 use super::published::Published;
@@ -30,6 +30,7 @@ use crate::clock::Clock;
 use crate::disk::SnapshotWrite;
 use crate::disk::snapshot::SnapshotError;
 use crate::logging::AuditLog;
+use crate::metrics::Waits;
 use crate::queue_limits::STREAM_FRAMES_MAX;
 
 /// How far the entry of a token may be ahead of the entries that this member knows to be committed.
@@ -118,7 +119,8 @@ impl CoreHandle {
         who: Result<AuthInfo, Refusal>,
         request: Request,
     ) -> Result<Response, Refusal> {
-        self.request_until(who, request, None, std::future::pending()).await
+        let answer = self.request_until(who, request, None, std::future::pending()).await;
+        answer.map(|(response, _)| response)
     }
 
     /// Like `request`. Once the caller `may_have_gone`, the write is treated as if the future were
@@ -129,7 +131,7 @@ impl CoreHandle {
         request: Request,
         deadline: Option<Time>,
         may_have_gone: impl Future<Output = ()>,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<(Response, Waits), Refusal> {
         let token = Token(self.next_number());
         let (answer, answered) = self.reply_channel();
         self.send_batched(ToState::Call { token, who, request, deadline, answer })?;
@@ -151,6 +153,11 @@ impl CoreHandle {
 
     /// Returns a view that is current enough for a linearizable read that starts now.
     pub async fn read(&self) -> Result<View, Refusal> {
+        self.timed_read().await.map(|(view, _)| view)
+    }
+
+    /// Like `read`, and tells what the read has waited for.
+    pub(crate) async fn timed_read(&self) -> Result<(View, Waits), Refusal> {
         let token = Token(self.next_number());
         let (answer, answered) = self.reply_channel();
         self.send_batched(ToState::Read { token, answer })?;
@@ -382,7 +389,7 @@ impl CoreHandle {
         self.0.next.fetch_add(1, Ordering::Relaxed)
     }
 
-    async fn wait<T>(&self, token: Token, answered: Answered<T>) -> Result<T, Refusal> {
+    async fn wait<T>(&self, token: Token, answered: Answered<T>) -> Answer<T> {
         let mut call = Call { token, core: self, is_answered: false };
         let answer = answered.await;
         call.is_answered = true;
@@ -391,7 +398,7 @@ impl CoreHandle {
 }
 
 /// Receives the answer of a call.
-type Answered<T> = oneshot::Receiver<Result<T, Refusal>>;
+type Answered<T> = oneshot::Receiver<Answer<T>>;
 
 /// A waiting call. Dropping it before the answer tells the state that the caller has given up.
 struct Call<'a> {

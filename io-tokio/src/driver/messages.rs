@@ -15,6 +15,7 @@ use quorate_proto::raftpb;
 use tokio::sync::oneshot;
 
 use super::call_batches::{ReplyTo, WatchSink};
+use super::waits::ReplicaTimes;
 use crate::queue_limits::{CLIENT_INPUTS_MAX, PEER_MESSAGES_MAX, PEER_QUESTIONS_MAX, QueueLimit};
 
 /// A message to the replica's loop.
@@ -31,6 +32,8 @@ pub(super) enum ToReplica {
 pub(super) enum ToState {
     /// From another loop, in order.
     Inputs(Vec<StateInput>),
+    /// From the replica's loop, in order.
+    FromReplica(Vec<StateInput>, ReplicaTimes),
     /// A client's call; counts against the limit of clients.
     Call {
         token: Token,

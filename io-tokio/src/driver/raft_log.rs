@@ -81,6 +81,7 @@ impl LogLoop {
     /// Writes and syncs the group, then reports its last batch, which covers those before it.
     fn flush(&mut self) -> Result<(), StorageFault> {
         let Some(number) = self.group.last().map(|batch| batch.number) else { return Ok(()) };
+        crate::test_points::pass("log-sync");
         let cost = self.log.append(&self.group)?;
         self.group.clear();
         self.common.observer.log_appended(cost);

@@ -10,6 +10,7 @@ use quorate_core::time::Time;
 
 use super::event_loop::{LoopBody, Next};
 use super::messages::{LogWork, ToReplica, ToState};
+use super::waits::ReplicaTimer;
 use super::{Fatal, LoopContext, Queues};
 
 /// The least time between two pulses. An idle loop turns at each tick.
@@ -25,6 +26,7 @@ pub(super) struct ReplicaLoop<R> {
     /// Messages that leave for the log's loop at the end of the turn.
     log_works: Vec<LogWork>,
     next_pulse: Time,
+    timer: ReplicaTimer,
     is_stopping: bool,
 }
 
@@ -46,6 +48,7 @@ where
 
     fn take(&mut self, messages: &mut Vec<ToReplica>) -> Next {
         let now = self.common.clock.now();
+        self.timer.begin_turn(now);
         self.common.observer.turned("replica", messages.len());
         let peers = messages.iter().filter(|it| matches!(it, ToReplica::Peer { .. })).count();
         self.common.queue_limits.peer_messages.give_back(peers);
@@ -74,6 +77,7 @@ impl<R: Machine<Input = ReplicaInput, Output = ReplicaOutput>> ReplicaLoop<R> {
             state_inputs: Vec::new(),
             log_works: Vec::new(),
             next_pulse: Time::ZERO,
+            timer: ReplicaTimer::default(),
             is_stopping: false,
         }
     }
@@ -81,9 +85,15 @@ impl<R: Machine<Input = ReplicaInput, Output = ReplicaOutput>> ReplicaLoop<R> {
     fn feed(&mut self, now: Time, message: ToReplica) {
         match message {
             ToReplica::Inputs(inputs) => {
-                inputs.into_iter().for_each(|input| self.machine.handle(now, input));
+                for input in inputs {
+                    if let ReplicaInput::Persisted { number } = input {
+                        self.timer.note_synced(number);
+                    }
+                    self.machine.handle(now, input);
+                }
             }
             ToReplica::Peer { from, message } => {
+                self.timer.note_heard();
                 self.machine.handle(now, ReplicaInput::Peer { from, message });
             }
             ToReplica::Stop => self.is_stopping = true,
@@ -99,7 +109,8 @@ impl<R: Machine<Input = ReplicaInput, Output = ReplicaOutput>> ReplicaLoop<R> {
             self.log.send(std::mem::take(&mut self.log_works)).ok();
         }
         if !self.state_inputs.is_empty() {
-            self.state.send(ToState::Inputs(std::mem::take(&mut self.state_inputs))).ok();
+            let inputs = std::mem::take(&mut self.state_inputs);
+            self.state.send(ToState::FromReplica(inputs, self.timer.times())).ok();
         }
     }
 
@@ -116,7 +127,10 @@ impl<R: Machine<Input = ReplicaInput, Output = ReplicaOutput>> ReplicaLoop<R> {
             ReplicaOutput::SendSnapshot { to, announcement, snapshot } => {
                 transport.send_snapshot(to, *announcement, snapshot.into_rows());
             }
-            ReplicaOutput::Persist(batch) => self.log_works.push(LogWork::Persist(batch)),
+            ReplicaOutput::Persist(batch) => {
+                self.timer.note_unsynced(batch.number);
+                self.log_works.push(LogWork::Persist(batch));
+            }
             ReplicaOutput::Cut { metadata } => self.log_works.push(LogWork::Cut(metadata)),
             ReplicaOutput::Misbehaved { from, how } => observer.misbehaved(from, how),
             ReplicaOutput::Note(note) => {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-use quorate_core::error::StorageFault;
+use quorate_core::error::{Refusal, StorageFault};
 use quorate_core::ids::{StreamId, Token};
 use quorate_core::member::{ReplicaInput, StateInput, StateOutput};
 use quorate_core::output::Batch;
@@ -19,6 +19,7 @@ use super::call_batches::{Delivery, Outgoing, ReplyTo, WatchSink};
 use super::event_loop::{LoopBody, Next};
 use super::messages::{ToReplica, ToState, ToStore};
 use super::published::{Published, Publisher};
+use super::waits::ReplicaTimes;
 use super::{BackupFeed, Fatal, LoopContext, Queues};
 use crate::metrics::Op;
 
@@ -47,6 +48,9 @@ pub(super) struct StateLoop<S> {
     held_since: Option<Instant>,
     /// When this turn began to apply entries, if it did.
     applying_since: Option<Instant>,
+    /// The beginning of the turn, until it has ended.
+    turn_began_at: Option<Time>,
+    replica_times: ReplicaTimes,
     /// Whether client requests are dropped. Clients notice it by their closed channels.
     has_dismissed: bool,
     is_stopping: bool,
@@ -54,7 +58,13 @@ pub(super) struct StateLoop<S> {
 }
 
 /// A client's request that waits for its answer.
-enum Waiting {
+struct Waiting {
+    caller: Caller,
+    /// When it left for the replica.
+    sent_at: Time,
+}
+
+enum Caller {
     Call(ReplyTo<Response>, Option<Op>),
     Read(ReplyTo<View>),
 }
@@ -70,13 +80,16 @@ where
     }
 
     fn timeout(&mut self) -> Option<Duration> {
-        let timeout = self.common.clock.until(self.machine.poll_timeout());
+        let now = self.common.clock.now();
+        self.end_turn(now);
+        let timeout = self.machine.poll_timeout().map(|wake| wake.at.since(now));
         // While turns follow each other, one of them sends the inputs before this timer is due.
         timeout.into_iter().chain(self.held_since.map(|_| RELAY_WAIT)).min()
     }
 
     fn take(&mut self, messages: &mut Vec<ToState>) -> Next {
         let now = self.common.clock.now();
+        self.turn_began_at = Some(now);
         let count = self.release_queue_slots(messages);
         self.common.observer.turned("state", count);
         for message in messages.drain(..) {
@@ -126,6 +139,8 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
             batches: Vec::new(),
             held_since: None,
             applying_since: None,
+            turn_began_at: None,
+            replica_times: ReplicaTimes::default(),
             has_dismissed: false,
             is_stopping: false,
             backup,
@@ -156,6 +171,15 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
         messages
     }
 
+    /// Calls leave at the end of their turn. A long turn must not look like a slow peer.
+    fn end_turn(&mut self, now: Time) {
+        let Some(began_at) = self.turn_began_at.take() else { return };
+        if now.since(began_at) > SHORT_TURN {
+            let of_turn = self.waiting.values_mut().filter(|waiting| waiting.sent_at == began_at);
+            of_turn.for_each(|waiting| waiting.sent_at = now);
+        }
+    }
+
     fn feed(&mut self, now: Time, message: ToState) {
         let input = match message {
             ToState::Inputs(inputs) => {
@@ -164,6 +188,10 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
                     self.publisher.take_back();
                 }
                 return inputs.into_iter().for_each(|input| self.machine.handle(now, input));
+            }
+            ToState::FromReplica(inputs, times) => {
+                self.replica_times = times;
+                return self.feed(now, ToState::Inputs(inputs));
             }
             ToState::Batch(batch) => {
                 return batch.into_iter().for_each(|message| self.feed(now, message));
@@ -179,11 +207,12 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
                 if let Some(at) = deadline {
                     self.machine.handle(now, StateInput::Deadline { token, at });
                 }
-                self.waiting.insert(token, Waiting::Call(answer, Op::of(&request)));
+                let caller = Caller::Call(answer, Op::of(&request));
+                self.waiting.insert(token, Waiting { caller, sent_at: now });
                 StateInput::Request { token, who, request }
             }
             ToState::Read { token, answer } => {
-                self.waiting.insert(token, Waiting::Read(answer));
+                self.waiting.insert(token, Waiting { caller: Caller::Read(answer), sent_at: now });
                 StateInput::Read { token }
             }
             ToState::Open { stream, frame_bytes_max, sink } => {
@@ -196,9 +225,9 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
                 }
                 input
             }
-            ToState::Forget { token } => match self.waiting.remove(&token) {
-                Some(Waiting::Call(..)) => StateInput::CallEnded { token },
-                Some(Waiting::Read(_)) | None => return,
+            ToState::Forget { token } => match self.waiting.remove(&token).map(|it| it.caller) {
+                Some(Caller::Call(..)) => StateInput::CallEnded { token },
+                Some(Caller::Read(_)) | None => return,
             },
             ToState::Client(input) | ToState::Peer(input) => input,
             ToState::CloseClients => {
@@ -238,17 +267,8 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
             StateOutput::ToReplica(message) => {
                 self.replica_inputs.push(ReplicaInput::FromState(message));
             }
-            StateOutput::Respond { token, result } => {
-                let Some(Waiting::Call(to, op)) = self.waiting.remove(&token) else { return };
-                if let (Some(op), Some(since)) = (op, self.applying_since) {
-                    self.common.observer.applied(op, result.is_ok(), since.elapsed());
-                }
-                self.answers.add(to.thread_replies.as_ref(), Delivery::Call(to.caller, result));
-            }
-            StateOutput::ReadReady { token, result } => {
-                let Some(Waiting::Read(to)) = self.waiting.remove(&token) else { return };
-                self.answers.add(to.thread_replies.as_ref(), Delivery::Read(to.caller, result));
-            }
+            StateOutput::Respond { token, result } => self.respond(token, result),
+            StateOutput::ReadReady { token, result } => self.respond_to_read(token, result),
             StateOutput::Stream { stream, frame } => self.stream(stream, frame),
             StateOutput::Publish(view) => self.publisher.publish(view),
             StateOutput::Store(batch) => self.batches.push(batch),
@@ -265,6 +285,25 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
             }
             _ => {}
         }
+    }
+
+    fn respond(&mut self, token: Token, result: Result<Response, Refusal>) {
+        let Some(Waiting { caller, sent_at }) = self.waiting.remove(&token) else { return };
+        let Caller::Call(to, op) = caller else { return };
+        let applying = self.applying_since.map(|since| since.elapsed());
+        if let (Some(op), Some(applying)) = (op, applying) {
+            self.common.observer.applied(op, result.is_ok(), applying);
+        }
+        let answer = result.map(|response| (response, self.replica_times.waits(sent_at, applying)));
+        self.answers.add(to.thread_replies.as_ref(), Delivery::Call(to.caller, answer));
+    }
+
+    fn respond_to_read(&mut self, token: Token, result: Result<View, Refusal>) {
+        let Some(Waiting { caller, sent_at }) = self.waiting.remove(&token) else { return };
+        let Caller::Read(to) = caller else { return };
+        let applying = self.applying_since.map(|since| since.elapsed());
+        let answer = result.map(|view| (view, self.replica_times.waits(sent_at, applying)));
+        self.answers.add(to.thread_replies.as_ref(), Delivery::Read(to.caller, answer));
     }
 
     fn stream(&mut self, stream: StreamId, frame: WatchResponse) {

@@ -25,6 +25,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Status};
 
 use super::ServiceContext;
+use crate::metrics::Waits;
 use crate::status::status;
 use crate::tokens::Tokens;
 use crate::transport::CertifiedName;
@@ -182,9 +183,10 @@ impl ServiceContext {
         &self,
         is_serializable: bool,
         credentials: &Credentials,
+        waits: &mut Waits,
     ) -> Result<(View, AuthInfo), Status> {
         loop {
-            let view = self.view(is_serializable).await?;
+            let view = self.timed_view(is_serializable, waits).await?;
             if let Some(who) = self.identify_by(view.facts(), credentials).map_err(status)? {
                 return Ok((view, who));
             }
@@ -208,7 +210,9 @@ impl ServiceContext {
         call: &tonic::Request<T>,
         check: impl FnOnce(&AuthStore, &AuthInfo) -> Result<(), Refusal>,
     ) -> Result<View, Status> {
-        let (view, who) = self.authenticated_view(is_serializable, &Credentials::of(call)).await?;
+        let credentials = Credentials::of(call);
+        let (view, who) =
+            self.authenticated_view(is_serializable, &credentials, &mut Waits::default()).await?;
         check(&view.facts().auth.auth_store, &who).map_err(status)?;
         Ok(view)
     }

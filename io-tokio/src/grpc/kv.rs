@@ -1,7 +1,5 @@
 //! The calls of `etcdserverpb.KV`: writes go to the core, reads to `read_scheduling.rs`.
 
-use std::time::Instant;
-
 use futures_util::{StreamExt as _, stream};
 use quorate_core::Request as Write;
 use quorate_core::auth::permission_check;
@@ -15,6 +13,7 @@ use super::read_scheduling::{Reading as _, answers, chunk_bytes_aim};
 use super::reply_memory::ResponseBody;
 use super::trace::{self, CallSummary, Trace};
 use super::{Answer, Answers, ServiceContext, answer_of, ask, reads, span};
+use crate::metrics::Waits;
 
 #[tonic::async_trait]
 impl Kv for ServiceContext {
@@ -24,13 +23,12 @@ impl Kv for ServiceContext {
         let _span = self.inner_span("range", &request, span::of_range);
         let (mut visit, request) = self.visit("Range", request, Demand::of_range).await?;
         reads::check_range(&request).inspect_err(|status| visit.fail(status))?;
-        let since = Instant::now();
         let mut trace = Trace::of_read("range", "/etcdserverpb.KV/Range", "read-only range ");
         let answer = self.answer_read(&visit.credentials, &request, &mut trace).await;
-        self.metrics.work.note_range(answer.is_ok(), since.elapsed());
-        visit.end_traced((&trace, self.limits.timeout), &answer, |answer, bytes| {
+        let took = visit.end_traced(self, &trace, &answer, |answer, bytes| {
             trace::of_range(&request, answer, bytes)
         });
+        self.metrics.work.note_range(answer.is_ok(), took);
         answer
     }
 
@@ -42,7 +40,8 @@ impl Kv for ServiceContext {
         let (mut visit, request) = self.visit("RangeStream", request, Demand::of_range).await?;
         let beginning = async {
             reads::check_range_stream(&request)?;
-            let view = request.authenticated_view(self, &visit.credentials).await?;
+            let view =
+                request.authenticated_view(self, &visit.credentials, &mut Waits::default()).await?;
             self.metrics.ranges.add(1);
             let chunks = reads::chunks(&view, &request, chunk_bytes_aim(self))?;
             let reservation = self.replies.reservation(true)?;
@@ -72,11 +71,12 @@ impl Kv for ServiceContext {
     async fn put(&self, request: Request<pb::PutRequest>) -> Answer<pb::PutResponse> {
         let _span = self.inner_span("put", &request, span::of_put);
         let (mut visit, put) = self.visit("Put", request, Demand::of_put).await?;
-        let trace = Trace::of_write("put", "/etcdserverpb.KV/Put");
+        let mut trace = Trace::of_write("put", "/etcdserverpb.KV/Put");
         let (key, value_bytes) = (put.key.clone(), put.value.len());
-        let answer = self.request(&visit.credentials, Write::Put(put)).await;
+        let answer =
+            self.timed_request(&visit.credentials, Write::Put(put), &mut trace.waits).await;
         let answer = answer.and_then(|it| answer_of!(Put, it));
-        visit.end_traced((&trace, self.limits.timeout), &answer, |_, bytes| CallSummary {
+        visit.end_traced(self, &trace, &answer, |_, bytes| CallSummary {
             request: format!("key:\"{}\" value_size:{value_bytes}", key.escape_ascii()),
             request_bytes: key.len() + value_bytes,
             response_bytes: bytes,
@@ -91,11 +91,12 @@ impl Kv for ServiceContext {
     ) -> Answer<pb::DeleteRangeResponse> {
         let _span = self.inner_span("delete_range", &request, span::of_delete);
         let (mut visit, delete) = self.visit("DeleteRange", request, Demand::of_delete).await?;
-        let trace = Trace::of_write("delete_range", "/etcdserverpb.KV/DeleteRange");
+        let mut trace = Trace::of_write("delete_range", "/etcdserverpb.KV/DeleteRange");
         let (key, end) = (delete.key.clone(), delete.range_end.clone());
         let delete = Write::DeleteRange(delete);
-        let answer: Answer<pb::DeleteRangeResponse> = self.write(&visit.credentials, delete).await;
-        visit.end_traced((&trace, self.limits.timeout), &answer, |answer, bytes| CallSummary {
+        let answer: Answer<pb::DeleteRangeResponse> =
+            self.write(&visit.credentials, delete, &mut trace.waits).await;
+        visit.end_traced(self, &trace, &answer, |answer, bytes| CallSummary {
             request: format!("key:\"{}\" range_end:\"{}\"", key.escape_ascii(), end.escape_ascii()),
             request_bytes: key.len() + end.len(),
             response_count: answer.map_or(0, |answer| answer.deleted),
@@ -116,15 +117,13 @@ impl Kv for ServiceContext {
             let answer = self.answer_read(&visit.credentials, &request, &mut trace).await;
             (trace, answer)
         } else {
-            (
-                Trace::of_write("txn", method),
-                self.write(&visit.credentials, Write::Txn(request)).await,
-            )
+            let mut trace = Trace::of_write("txn", method);
+            let answer =
+                self.write(&visit.credentials, Write::Txn(request), &mut trace.waits).await;
+            (trace, answer)
         };
         answer.iter().for_each(|answer| visit.follow(answer));
-        visit.end_traced((&trace, self.limits.timeout), &answer, |_, bytes| {
-            trace::of_txn(parts, bytes)
-        });
+        visit.end_traced(self, &trace, &answer, |_, bytes| trace::of_txn(parts, bytes));
         answer
     }
 

@@ -10,6 +10,7 @@
 //! that.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use prost::Message;
 use quorate_core::error::Refusal;
@@ -23,6 +24,7 @@ use tonic::Status;
 
 use super::reply_memory::{PIECE_BYTES, Pieces};
 use super::{Credentials, ServiceContext, reads};
+use crate::metrics::Waits;
 use crate::status::{read_status, status};
 
 /// The response to a write.
@@ -73,9 +75,15 @@ impl ServiceContext {
         &self,
         credentials: &Credentials,
         request: Request,
+        waits: &mut Waits,
     ) -> Result<tonic::Response<A>, Status> {
-        match self.request(credentials, request).await? {
-            Response::Deferred(answer) => self.complete(answer).await,
+        match self.timed_request(credentials, request, waits).await? {
+            Response::Deferred(answer) => {
+                let since = Instant::now();
+                let response = self.complete(answer).await;
+                waits.store += since.elapsed();
+                response
+            }
             response => into_written(response).map(tonic::Response::new),
         }
     }

@@ -73,7 +73,7 @@ use quorate_core::{Memory, Request, Response, View};
 use tonic::Status;
 
 use crate::driver::CoreHandle;
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Waits};
 use crate::spans::Spans;
 use crate::status::status;
 use crate::tokens::Tokens;
@@ -175,15 +175,27 @@ impl ServiceContext {
         credentials: &Credentials,
         request: Request,
     ) -> Result<Response, Status> {
+        self.timed_request(credentials, request, &mut Waits::default()).await
+    }
+
+    /// Like `request`, and notes what a success has waited for.
+    async fn timed_request(
+        &self,
+        credentials: &Credentials,
+        request: Request,
+        waits: &mut Waits,
+    ) -> Result<Response, Status> {
         let who = self.identify(credentials).await;
         let input_end = InputEnd::wait_here();
         let answer = self.core.request_until(who, request, credentials.deadline, input_end).await;
-        answer.map_err(|refusal| {
+        let (response, waited) = answer.map_err(|refusal| {
             if is_failure(refusal) {
                 self.metrics.proposals_failed.add(1);
             }
             status(refusal)
-        })
+        })?;
+        *waits = waited;
+        Ok(response)
     }
 
     /// Whether there is memory for something large, now or when the caller has its turn.
@@ -197,6 +209,11 @@ impl ServiceContext {
 
     /// Returns a current view, or the newest one if stale data is allowed. Learners only have that.
     async fn view(&self, is_serializable: bool) -> Result<View, Status> {
+        self.timed_view(is_serializable, &mut Waits::default()).await
+    }
+
+    /// Like `view`, and adds what it has waited for.
+    async fn timed_view(&self, is_serializable: bool, waits: &mut Waits) -> Result<View, Status> {
         let suffices = |facts: &Facts| facts.suffices(is_serializable);
         if self.core.with_facts(suffices) {
             let view = self.core.view().await.map_err(status)?;
@@ -206,7 +223,9 @@ impl ServiceContext {
             }
         }
         self.core.with_facts(Facts::check_full_service).map_err(status)?;
-        self.core.read().await.map_err(status)
+        let (view, waited) = self.core.timed_read().await.map_err(status)?;
+        waits.add(waited);
+        Ok(view)
     }
 }
 

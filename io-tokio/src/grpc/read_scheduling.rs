@@ -14,7 +14,7 @@ use tonic::{Response, Status};
 use super::reply_memory::{PIECE_BYTES, Pieces, Reservation, framed};
 use super::trace::Trace;
 use super::{Credentials, ServiceContext, heavy_reads, reads};
-use crate::metrics::Calls;
+use crate::metrics::{Calls, Waits};
 use crate::status::{read_status, status};
 use crate::transport::ConnectionNumber;
 
@@ -37,6 +37,7 @@ pub(super) trait Reading: Sync {
         &self,
         context: &ServiceContext,
         credentials: &Credentials,
+        waits: &mut Waits,
     ) -> Result<View, Status>;
 
     /// Returns the response if it is small enough to be read without delaying others, else `None`.
@@ -67,12 +68,12 @@ impl ServiceContext {
         request: &R,
         trace: &mut Trace,
     ) -> Result<Response<R::Answer>, Status> {
-        let mut view = request.authenticated_view(self, credentials).await?;
+        let mut view = request.authenticated_view(self, credentials, &mut trace.waits).await?;
         if !request.is_serializable() {
             trace.step(AGREED);
         }
         if let Some(answer) = request.read_small(self, &view)? {
-            trace.step(ASSEMBLED);
+            trace.step_in_store(ASSEMBLED);
             return Ok(Response::new(answer));
         }
         let mut turn = None;
@@ -80,16 +81,19 @@ impl ServiceContext {
             drop(view);
             turn = Some(self.heavy.turn().await?);
             trace.step(HAD_TURN);
-            view = request.authenticated_view(self, credentials).await?;
+            view = request.authenticated_view(self, credentials, &mut trace.waits).await?;
+            if !request.is_serializable() {
+                trace.step(AGREED);
+            }
         }
         let answer = request.read(self, &view, self.replies.reservation(false)?).await?;
-        trace.step(ASSEMBLED);
+        trace.step_in_store(ASSEMBLED);
         if let Some(answer) = answer {
             return Ok(answer);
         }
         drop((view, turn));
         let in_turn = async || {
-            let view = request.authenticated_view(self, credentials).await?;
+            let view = request.authenticated_view(self, credentials, &mut Waits::default()).await?;
             request.read(self, &view, self.replies.reservation(true)?).await
         };
         let answer = self.replies.in_turn(in_turn).await?;
@@ -109,8 +113,9 @@ impl Reading for pb::RangeRequest {
         &self,
         context: &ServiceContext,
         credentials: &Credentials,
+        waits: &mut Waits,
     ) -> Result<View, Status> {
-        let (view, who) = context.authenticated_view(self.serializable, credentials).await?;
+        let (view, who) = context.authenticated_view(self.serializable, credentials, waits).await?;
         reads::may_range(&view, &who, self)?;
         Ok(view)
     }
@@ -187,9 +192,10 @@ impl Reading for pb::TxnRequest {
         &self,
         context: &ServiceContext,
         credentials: &Credentials,
+        waits: &mut Waits,
     ) -> Result<View, Status> {
         let (view, who) =
-            context.authenticated_view(reads::is_serializable(self), credentials).await?;
+            context.authenticated_view(reads::is_serializable(self), credentials, waits).await?;
         reads::may_read_txn(&view, &who, self)?;
         Ok(view)
     }

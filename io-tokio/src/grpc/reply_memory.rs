@@ -244,7 +244,8 @@ impl ResponseBody {
 
 /// Encodes a message with its prefix.
 pub(super) fn framed(message: &impl Message) -> Result<Bytes, Status> {
-    let mut framed = begun(message.encoded_len(), message.encoded_len())?;
+    let length = message.encoded_len();
+    let mut framed = begun(length, length)?;
     // The buffer grows, so this cannot fail.
     let _ = message.encode(&mut framed);
     Ok(framed.freeze())

@@ -6,13 +6,16 @@
 //! "request stats"                 from --warning-unary-request-duration
 //! ```
 //!
+//! The first and the last of these also say what a call that succeeded has waited for.
+//!
 //! Invariants
-//! - A fast call costs two readings of the clock and no memory.
+//! - A fast call reads the clock at its beginning, its end and each step, and needs no memory.
 //! - Values are never logged, only their sizes.
 //!
 //! See etcd v3.7.1 `pkg/traceutil/trace.go`, `server/etcdserver/txn/util.go`,
 //! `server/etcdserver/api/v3rpc/interceptor.go`
 
+use std::cmp::Reverse;
 use std::fmt::Write as _;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -25,12 +28,13 @@ use tracing::{info, warn};
 
 use super::reply_memory::bytes_of;
 use crate::accounts::Origin;
+use crate::metrics::{SlowestCalls, Waits};
 use crate::units::show_duration;
 
 /// Calls that take longer are traced.
 const TRACED: Duration = Duration::from_millis(100);
 /// Most steps recorded of one call.
-const STEPS_MAX: usize = 4;
+const STEPS_MAX: usize = 5;
 
 /// Durations from which calls are logged as slow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +43,13 @@ pub struct SlowThresholds {
     pub apply: Duration,
     /// For a whole call.
     pub unary: Duration,
+}
+
+impl SlowThresholds {
+    /// Whether a call of that duration has any line in the log.
+    pub(super) fn is_slow(self, took: Duration) -> bool {
+        took > TRACED.min(self.apply).min(self.unary)
+    }
 }
 
 /// The details of a call that are logged if it was slow.
@@ -61,6 +72,7 @@ pub(super) struct Trace {
     prefix: Option<&'static str>,
     since: Instant,
     steps: [Option<(&'static str, Instant)>; STEPS_MAX],
+    pub(super) waits: Waits,
 }
 
 impl Trace {
@@ -75,7 +87,14 @@ impl Trace {
 
     /// Starts the trace of a write.
     pub(super) fn of_write(operation: &'static str, method: &'static str) -> Self {
-        Self { operation, method, prefix: None, since: Instant::now(), steps: Default::default() }
+        Self {
+            operation,
+            method,
+            prefix: None,
+            since: Instant::now(),
+            steps: Default::default(),
+            waits: Waits::default(),
+        }
     }
 
     /// Records the end of a step.
@@ -85,23 +104,41 @@ impl Trace {
         }
     }
 
-    pub(super) fn is_slow(&self, thresholds: SlowThresholds) -> bool {
-        self.since.elapsed() > TRACED.min(thresholds.apply).min(thresholds.unary)
+    /// Records the end of a step that has read keys.
+    pub(super) fn step_in_store(&mut self, name: &'static str) {
+        let began_at = self.last_step_ended_at();
+        self.step(name);
+        self.waits.store += self.last_step_ended_at().saturating_duration_since(began_at);
+    }
+
+    fn last_step_ended_at(&self) -> Instant {
+        self.steps.iter().flatten().last().map_or(self.since, |(_, at)| *at)
+    }
+
+    /// Returns the duration of the call, and counts it if it has succeeded.
+    pub(super) fn end(&self, has_succeeded: bool, slowest: &SlowestCalls) -> Duration {
+        let took = self.since.elapsed();
+        if has_succeeded {
+            let of_kind = if self.prefix.is_some() { &slowest.reads } else { &slowest.writes };
+            of_kind.note(took, self.waits);
+        }
+        took
     }
 
     /// Logs a slow call. `tell` gets the size of the response.
     pub(super) fn log<T: Message>(
         &self,
+        took: Duration,
         thresholds: SlowThresholds,
         origin: &Origin,
         answer: &Result<Response<T>, Status>,
         tell: impl FnOnce(Option<&T>, usize) -> CallSummary,
     ) {
-        let took = self.since.elapsed();
         let answered = answer.as_ref().ok();
+        let waits = answered.map(|_| describe_waits(self.waits, took));
         let summary = tell(answered.map(Response::get_ref), answered.map_or(0, bytes_of));
         if took > thresholds.unary {
-            self.log_stats(took, origin, &summary);
+            self.log_stats(took, waits.as_deref(), origin, &summary);
         }
         if let Some(prefix) = self.prefix.filter(|_| took > thresholds.apply) {
             let error = answer.as_ref().err().map_or("", Status::message);
@@ -119,14 +156,21 @@ impl Trace {
             );
         }
         if took > TRACED {
-            self.log_steps(took, origin, &summary);
+            self.log_steps(took, waits.as_deref(), origin, &summary);
         }
     }
 
-    fn log_stats(&self, took: Duration, origin: &Origin, summary: &CallSummary) {
+    fn log_stats(
+        &self,
+        took: Duration,
+        waits: Option<&str>,
+        origin: &Origin,
+        summary: &CallSummary,
+    ) {
         warn!(
             "start time" = moment(took),
             "time spent" = show_duration(took),
+            "waited for" = waits,
             remote = origin.remote(),
             user = &*origin.user,
             "response type" = self.method,
@@ -138,13 +182,20 @@ impl Trace {
         );
     }
 
-    fn log_steps(&self, took: Duration, origin: &Origin, summary: &CallSummary) {
+    fn log_steps(
+        &self,
+        took: Duration,
+        waits: Option<&str>,
+        origin: &Origin,
+        summary: &CallSummary,
+    ) {
         let number = rand::random::<u32>() >> 1;
         let (steps, step_count) = self.slow_steps(number);
         let Self { operation, .. } = self;
         info!(
             detail = format!("{{request:{}; response:{}; }}", summary.request, summary.response),
             duration = show_duration(took),
+            "waited for" = waits,
             start = moment(took),
             end = moment(Duration::ZERO),
             steps,
@@ -173,6 +224,13 @@ impl Trace {
         }
         (text, count)
     }
+}
+
+/// Lists the waits of a call, the longest first.
+fn describe_waits(waits: Waits, took: Duration) -> String {
+    let mut parts = waits.divide(took);
+    parts.sort_by_key(|(_, wait)| Reverse(*wait));
+    parts.map(|(cause, wait)| format!("{cause} {}", show_duration(wait))).join(", ")
 }
 
 /// The time `ago` before now.
@@ -265,21 +323,38 @@ mod tests {
         let begin = Instant::now();
         let at = |millis| begin + Duration::from_millis(millis);
         trace.since = begin;
-        trace.steps = [Some(("one", at(10))), Some(("two", at(90))), None, None];
+        trace.steps = [Some(("one", at(10))), Some(("two", at(90))), None, None, None];
         let expected = "trace[7] 'two' (duration: 80ms)";
         assert_eq!(trace.slow_steps(7), (expected.to_owned(), 1));
         trace.step("three");
         trace.step("four");
         trace.step("five");
-        assert_eq!(trace.steps[3].map(|(name, _)| name), Some("four"));
+        trace.step("six");
+        assert_eq!(trace.steps[4].map(|(name, _)| name), Some("five"));
     }
 
     #[test]
     fn call_is_slow_from_the_lowest_threshold_on() {
-        let (never, put) = (Duration::MAX, Trace::of_write("put", "/x"));
-        let begun = Trace { since: put.since - Duration::from_millis(1), ..put };
-        assert!(begun.is_slow(SlowThresholds { apply: Duration::ZERO, unary: never }));
-        let fast = Trace { since: put.since + Duration::from_secs(3_600), ..put };
-        assert!(!fast.is_slow(SlowThresholds { apply: never, unary: never }));
+        let (never, took) = (Duration::MAX, Duration::from_millis(1));
+        assert!(SlowThresholds { apply: Duration::ZERO, unary: never }.is_slow(took));
+        assert!(!SlowThresholds { apply: never, unary: never }.is_slow(took));
+    }
+
+    #[test]
+    fn only_steps_that_read_keys_count_for_the_store() {
+        let second = Duration::from_secs(1);
+        let mut trace = Trace::of_read("range", "/x", "read-only range ");
+        trace.step("agreement");
+        trace.since -= second;
+        trace.step_in_store("reading");
+        let [agreed_at, read_at] = [0, 1].map(|step| trace.steps[step].unwrap().1);
+        assert_eq!(trace.waits.store, read_at - agreed_at);
+    }
+
+    #[test]
+    fn longest_wait_is_named_first() {
+        let waits = Waits { peer: Duration::from_millis(70), ..Waits::default() };
+        let described = describe_waits(waits, Duration::from_millis(100));
+        assert_eq!(described, "peer 70ms, queue 30ms, disk 0s, store 0s");
     }
 }

@@ -27,7 +27,7 @@ use super::audit::{Audited, Done};
 use super::callers::timeout_of;
 use super::origin::{self, Origin};
 use super::reply_memory::bytes_of;
-use super::trace::{CallSummary, SlowThresholds, Trace};
+use super::trace::{CallSummary, Trace};
 use super::{Answer, Credentials, ServiceContext};
 use crate::accounts::{CallFigures, shorten};
 use crate::driver::CoreHandle;
@@ -259,18 +259,22 @@ impl Visit {
         self.end(answer);
     }
 
-    /// Like `end`, and logs the call if it was slow.
+    /// Like `end`, and logs the call if it was slow. Returns its duration.
     pub(super) fn end_traced<T: Outcome>(
         &mut self,
-        (trace, thresholds): (&Trace, SlowThresholds),
+        context: &ServiceContext,
+        trace: &Trace,
         answer: &Answer<T>,
         tell: impl FnOnce(Option<&T>, usize) -> CallSummary,
-    ) {
+    ) -> Duration {
         self.end(answer);
-        if trace.is_slow(thresholds) && self.core.accounts().log.has_room_for_slow_call() {
+        let took = trace.end(answer.is_ok(), &context.metrics.work.slowest);
+        let thresholds = context.limits.timeout;
+        if thresholds.is_slow(took) && self.core.accounts().log.has_room_for_slow_call() {
             self.learn_user();
-            trace.log(thresholds, &self.origin, answer, tell);
+            trace.log(took, thresholds, &self.origin, answer, tell);
         }
+        took
     }
 
     fn learn_user(&mut self) {

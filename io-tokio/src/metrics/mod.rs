@@ -32,6 +32,7 @@ mod limits;
 mod network;
 mod process;
 mod silent;
+mod slowest_calls;
 mod timing;
 mod work;
 
@@ -55,6 +56,7 @@ use crate::mutex::Mutex;
 pub use grpc::{CallKind, Calls, METHODS, Method};
 pub use network::{Network, Transfer};
 pub(crate) use process::{files_max, memory, own_memory};
+pub(crate) use slowest_calls::{SlowestCalls, Waits};
 pub use timing::Timing;
 pub use work::{Op, Work};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_core::Request;
 
 use super::timing::{Descriptor, Scale, Timings};
-use super::{Count, RegistryBuilder};
+use super::{Count, RegistryBuilder, SlowestCalls};
 
 /// Kinds of applied requests, with etcd's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +54,7 @@ pub struct Work {
     pub slow_applies: Count,
     /// An event counts once for each watch that gets it.
     pub(crate) sent_events: Count,
+    pub(crate) slowest: SlowestCalls,
 }
 
 impl Work {
@@ -77,9 +78,12 @@ impl Work {
         for timings in [&applied, &ranges] {
             on.0.register_collector(Box::new(timings.clone()));
         }
+        let slowest = SlowestCalls::default();
+        on.0.register_collector(Box::new(slowest.clone()));
         Self {
             applied,
             ranges,
+            slowest,
             slow_applies: on.count(
                 "etcd_server_slow_apply_total",
                 "Batches that took longer to apply than --warning-apply-duration",

@@ -82,6 +82,7 @@ mod restart;
 mod rust_client;
 mod scripted_member;
 mod secured_cluster;
+mod slow_calls;
 mod slow_clients;
 mod snapshot;
 mod support;

@@ -75,6 +75,8 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("docs/resolvers.md", "# /etc/systemd/", "registry::resolvers:: runs it"),
     ("docs/resolvers.md", "# /etc/haproxy/", "registry::resolvers:: runs it"),
     ("docs/bench.md", "quorate bench failover", "takes minutes; bench:: runs one trial"),
+    ("docs/metrics.md", "rate(quorate_slowest", "a query; slow_calls:: reads its series"),
+    (COMPARISONS, "target/release/compare counts", "takes minutes; .ci/release counts runs it"),
     (COMPARISONS, "cargo build --release", "takes minutes to hours"),
     (COMPARISONS, "mvn -f", "takes an hour"),
     (COMPARISONS, "target/release/compare strain", "takes minutes"),
