@@ -36,6 +36,11 @@ impl StreamEntry {
         }
         self.core.client(StateInput::StreamMessage { stream: self.stream, who, message })
     }
+
+    /// Asks for the last frames: the progress of each watch, and the end of the watch ID -1.
+    pub(crate) fn send_away(&self) {
+        self.core.after(StateInput::StreamSentAway { stream: self.stream });
+    }
 }
 
 /// Removes unknown and duplicate filters. Only two exist, but a message has room for a million,
@@ -71,12 +76,6 @@ impl WatchStream {
     /// Returns the sender for the client's messages.
     pub const fn entry(&self) -> &StreamEntry {
         &self.entry
-    }
-
-    /// Asks for the last frames: the progress of each watch, and the end of the watch ID -1.
-    pub(crate) fn send_away(&self) {
-        let StreamEntry { stream, core } = &self.entry;
-        core.after(StateInput::StreamSentAway { stream: *stream });
     }
 
     /// Waits for the next frame; `None` when the server has closed the stream. Cancel-safe.

@@ -13,7 +13,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
-use futures_core::future::BoxFuture;
+use futures_util::FutureExt as _;
 use quorate_core::error::Refusal;
 use quorate_core::watch::is_sent_away;
 use quorate_proto::etcdserverpb as pb;
@@ -44,7 +44,11 @@ impl Watch for ServiceContext {
         let origin = origin::here(request.metadata().as_ref(), <_>::default());
         let (creations, watches) = watch_visits::begin(origin);
         let caller = request.extensions().get::<StreamCaller>();
-        let stay = caller.map(|it| Box::pin(it.until_watches_end(self.core.clone())) as _);
+        let sending_away = caller.map(|caller| {
+            let end = caller.until_watches_end(self.core.clone());
+            let entry = stream.entry().clone();
+            tokio::spawn(end.map(move |()| entry.send_away()))
+        });
         let followed = request.extensions().get().cloned().unwrap_or_default();
         let listening = listen(self.clone(), request, stream.entry().clone(), creations, method);
         Ok(Response::new(Box::pin(Frames {
@@ -52,7 +56,7 @@ impl Watch for ServiceContext {
             watches,
             followed,
             listening: Some(tokio::spawn(listening)),
-            stay,
+            sending_away,
             is_over: false,
             method,
             context: self.clone(),
@@ -103,8 +107,9 @@ struct Frames {
     followed: FollowedWatches,
     /// Passes the client's requests to the core, until it sends no more.
     listening: Option<JoinHandle<Option<Status>>>,
-    /// Resolves when the client shall resume at another member.
-    stay: Option<BoxFuture<'static, ()>>,
+    /// Tells the core when the client shall resume at another member. It is a task of its own, so
+    /// that it is not polled for each event.
+    sending_away: Option<JoinHandle<()>>,
     is_over: bool,
     /// The method's index in the counters.
     method: Option<usize>,
@@ -112,13 +117,6 @@ struct Frames {
 }
 
 impl Frames {
-    fn poll_stay(&mut self, cx: &mut Context<'_>) {
-        if self.stay.as_mut().is_some_and(|stay| stay.as_mut().poll(cx).is_ready()) {
-            self.stay = None;
-            self.stream.send_away();
-        }
-    }
-
     /// Returns the status with which the client's requests end the stream, if they do.
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
         let Some(listening) = &mut self.listening else { return Poll::Pending };
@@ -139,7 +137,6 @@ impl Stream for Frames {
         if self.is_over {
             return Poll::Ready(None);
         }
-        self.poll_stay(cx);
         let end = match self.poll_end(cx) {
             Poll::Ready(end) => end,
             Poll::Pending => match ready!(self.stream.poll_recv(cx)) {
@@ -162,6 +159,7 @@ impl Stream for Frames {
 
 impl Drop for Frames {
     fn drop(&mut self) {
+        self.sending_away.iter().for_each(JoinHandle::abort);
         let listening = self.listening.take().filter(|listening| !listening.is_finished());
         let Some(listening) = listening else { return };
         listening.abort();
