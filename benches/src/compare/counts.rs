@@ -15,7 +15,7 @@ use bytes::Bytes;
 use indicatif::ProgressBar;
 use quorate_tools::bench::watch::{Watching, watch_of};
 use quorate_tools::bench::{Connection, Target, noise};
-use tokio::time::sleep_until;
+use tokio::time::{sleep, sleep_until};
 
 use crate::cli::Args;
 use crate::lean_client::{Call, LeanClient};
@@ -29,9 +29,12 @@ const FIGURES: [&str; 3] = ["instructions", "allocations", "system calls"];
 const RATIO_MAX: f64 = 1.03;
 /// The time from one call to the next. The store's thread rests for 20 ms after a write.
 const PACE: Duration = Duration::from_millis(50);
-const CALLS: u32 = 40;
+/// A member syncs its store 2 s after its last write, and is idle only then.
+const SETTLED_AFTER: Duration = Duration::from_secs(3);
+/// The calls of one kind take 5 s, which is the longest period of a member's regular work.
+const CALLS: u32 = 100;
 /// The result is the median of the rounds. One more comes first, in which Valgrind translates code.
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 3;
 /// Each has a stream of its own.
 const WATCHERS: usize = 20;
 const KEY: Bytes = Bytes::from_static(b"/registry/leases/a");
@@ -75,7 +78,7 @@ pub(crate) fn run(args: &Args, before: &Path) -> Outcome<()> {
     let dumps = out.join("{before,now}");
     writeln!(io::stdout(), "{table}\n`callgrind_annotate` reads the dumps in {}", dumps.display())?;
     match is_dearer {
-        true => Err("the counts with a mark have grown by more than 3 %".into()),
+        true => Err("a count has grown by more than 3 %; compare the dumps of that call".into()),
         false => Ok(()),
     }
 }
@@ -88,9 +91,9 @@ fn compare(before: &Costs, now: &Costs) -> (String, bool) {
         for ((figure, before), now) in FIGURES.iter().zip(before).zip(now) {
             // A count near zero is the difference of two larger ones, and has their noise.
             let is_dearer = *now > (before * RATIO_MAX).max(before + 0.5);
-            let mark = if is_dearer { "  <-- dearer" } else { "" };
+            let verdict = if is_dearer { "  <-- dearer" } else { "" };
             let ratio = now / before;
-            table += &format!("{name:12}{figure:14}{before:12.1}{now:12.1}{ratio:8.3}{mark}\n");
+            table += &format!("{name:12}{figure:14}{before:12.1}{now:12.1}{ratio:8.3}{verdict}\n");
             is_any_dearer |= is_dearer;
         }
     }
@@ -104,6 +107,7 @@ async fn measure(program: &Path, dumps: &Path, bar: &ProgressBar) -> Outcome<Cos
     let mut clients = Clients::connect(&member).await?;
     let mut rounds = Vec::new();
     for _ in 0..=ROUNDS {
+        sleep(SETTLED_AFTER).await;
         let mut windows = Vec::new();
         for (kind, name) in KINDS {
             bar.set_message(name);
