@@ -23,6 +23,7 @@ use std::task::{Context, Poll, Waker};
 use quorate_core::error::Refusal;
 use quorate_core::ids::StreamId;
 use quorate_core::member::StateInput;
+use quorate_core::time::Time;
 use quorate_core::{Response, View};
 use quorate_proto::etcdserverpb::WatchResponse;
 use tokio::sync::{mpsc, oneshot};
@@ -39,6 +40,7 @@ pub(super) type ThreadReplies = mpsc::UnboundedSender<Vec<Delivery>>;
 /// The address for the answer of a call.
 pub(super) struct ReplyTo<T> {
     pub(super) caller: oneshot::Sender<Answer<T>>,
+    pub(super) called_at: Time,
     /// The sender to the caller's thread; `None` if that thread does not batch.
     pub(super) thread_replies: Option<ThreadReplies>,
 }
@@ -199,7 +201,8 @@ mod tests {
 
     fn call(token: u64, queue_limits: &Arc<QueueLimits>) -> (ToState, oneshot::Receiver<Answered>) {
         let (caller, answered) = oneshot::channel();
-        let answer = ReplyTo { caller, thread_replies: thread_replies(queue_limits) };
+        let answer =
+            ReplyTo { caller, called_at: Time::ZERO, thread_replies: thread_replies(queue_limits) };
         let request = Request::Put(PutRequest::default());
         let (token, who) = (Token(token), Ok(AuthInfo::default()));
         (ToState::Call { token, who, request, deadline: None, answer }, answered)

@@ -134,9 +134,9 @@ impl CoreHandle {
     ) -> Result<(Response, Waits), Refusal> {
         let token = Token(self.next_number());
         let (answer, answered) = self.reply_channel();
+        let first_chance_ends = answer.called_at + FIRST_CHANCE;
         self.send_batched(ToState::Call { token, who, request, deadline, answer })?;
         let mut answered = pin!(self.wait(token, answered));
-        let first_chance_ends = self.now() + FIRST_CHANCE;
         let gone = async {
             may_have_gone.await;
             // Some callers close their side at once, and still wait.
@@ -351,10 +351,8 @@ impl CoreHandle {
 
     fn reply_channel<T>(&self) -> (ReplyTo<T>, Answered<T>) {
         let (caller, answered) = oneshot::channel();
-        (
-            ReplyTo { caller, thread_replies: call_batches::thread_replies(&self.0.queue_limits) },
-            answered,
-        )
+        let thread_replies = call_batches::thread_replies(&self.0.queue_limits);
+        (ReplyTo { caller, called_at: self.now(), thread_replies }, answered)
     }
 
     /// Sends the state an input about this process.

@@ -19,7 +19,7 @@ use super::call_batches::{Delivery, Outgoing, ReplyTo, WatchSink};
 use super::event_loop::{LoopBody, Next};
 use super::messages::{ToReplica, ToState, ToStore};
 use super::published::{Published, Publisher};
-use super::waits::ReplicaTimes;
+use super::waits::StateTimer;
 use super::{BackupFeed, Fatal, LoopContext, Queues};
 use crate::metrics::Op;
 
@@ -48,9 +48,7 @@ pub(super) struct StateLoop<S> {
     held_since: Option<Instant>,
     /// When this turn began to apply entries, if it did.
     applying_since: Option<Instant>,
-    /// The beginning of the turn, until it has ended.
-    turn_began_at: Option<Time>,
-    replica_times: ReplicaTimes,
+    timer: StateTimer,
     /// Whether client requests are dropped. Clients notice it by their closed channels.
     has_dismissed: bool,
     is_stopping: bool,
@@ -60,8 +58,8 @@ pub(super) struct StateLoop<S> {
 /// A client's request that waits for its answer.
 struct Waiting {
     caller: Caller,
-    /// When it left for the replica.
-    sent_at: Time,
+    /// The beginning of the turn that took it.
+    taken_at: Time,
 }
 
 enum Caller {
@@ -81,7 +79,7 @@ where
 
     fn timeout(&mut self) -> Option<Duration> {
         let now = self.common.clock.now();
-        self.end_turn(now);
+        self.timer.end_turn(now);
         let timeout = self.machine.poll_timeout().map(|wake| wake.at.since(now));
         // While turns follow each other, one of them sends the inputs before this timer is due.
         timeout.into_iter().chain(self.held_since.map(|_| RELAY_WAIT)).min()
@@ -89,7 +87,7 @@ where
 
     fn take(&mut self, messages: &mut Vec<ToState>) -> Next {
         let now = self.common.clock.now();
-        self.turn_began_at = Some(now);
+        self.timer.begin_turn(now);
         let count = self.release_queue_slots(messages);
         self.common.observer.turned("state", count);
         for message in messages.drain(..) {
@@ -139,8 +137,7 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
             batches: Vec::new(),
             held_since: None,
             applying_since: None,
-            turn_began_at: None,
-            replica_times: ReplicaTimes::default(),
+            timer: StateTimer::default(),
             has_dismissed: false,
             is_stopping: false,
             backup,
@@ -171,26 +168,18 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
         messages
     }
 
-    /// Calls leave at the end of their turn. A long turn must not look like a slow peer.
-    fn end_turn(&mut self, now: Time) {
-        let Some(began_at) = self.turn_began_at.take() else { return };
-        if now.since(began_at) > SHORT_TURN {
-            let of_turn = self.waiting.values_mut().filter(|waiting| waiting.sent_at == began_at);
-            of_turn.for_each(|waiting| waiting.sent_at = now);
-        }
-    }
-
     fn feed(&mut self, now: Time, message: ToState) {
         let input = match message {
             ToState::Inputs(inputs) => {
                 if inputs.iter().any(has_entries) && self.applying_since.is_none() {
                     self.applying_since = Some(Instant::now());
+                    self.timer.note_applying();
                     self.publisher.take_back();
                 }
                 return inputs.into_iter().for_each(|input| self.machine.handle(now, input));
             }
             ToState::FromReplica(inputs, times) => {
-                self.replica_times = times;
+                self.timer.replica = times;
                 return self.feed(now, ToState::Inputs(inputs));
             }
             ToState::Batch(batch) => {
@@ -208,11 +197,11 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
                     self.machine.handle(now, StateInput::Deadline { token, at });
                 }
                 let caller = Caller::Call(answer, Op::of(&request));
-                self.waiting.insert(token, Waiting { caller, sent_at: now });
+                self.waiting.insert(token, Waiting { caller, taken_at: now });
                 StateInput::Request { token, who, request }
             }
             ToState::Read { token, answer } => {
-                self.waiting.insert(token, Waiting { caller: Caller::Read(answer), sent_at: now });
+                self.waiting.insert(token, Waiting { caller: Caller::Read(answer), taken_at: now });
                 StateInput::Read { token }
             }
             ToState::Open { stream, frame_bytes_max, sink } => {
@@ -288,21 +277,23 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
     }
 
     fn respond(&mut self, token: Token, result: Result<Response, Refusal>) {
-        let Some(Waiting { caller, sent_at }) = self.waiting.remove(&token) else { return };
+        let Some(Waiting { caller, taken_at }) = self.waiting.remove(&token) else { return };
         let Caller::Call(to, op) = caller else { return };
         let applying = self.applying_since.map(|since| since.elapsed());
         if let (Some(op), Some(applying)) = (op, applying) {
             self.common.observer.applied(op, result.is_ok(), applying);
         }
-        let answer = result.map(|response| (response, self.replica_times.waits(sent_at, applying)));
+        let waits = self.timer.waits(to.called_at, taken_at, applying);
+        let answer = result.map(|response| (response, waits));
         self.answers.add(to.thread_replies.as_ref(), Delivery::Call(to.caller, answer));
     }
 
     fn respond_to_read(&mut self, token: Token, result: Result<View, Refusal>) {
-        let Some(Waiting { caller, sent_at }) = self.waiting.remove(&token) else { return };
+        let Some(Waiting { caller, taken_at }) = self.waiting.remove(&token) else { return };
         let Caller::Read(to) = caller else { return };
         let applying = self.applying_since.map(|since| since.elapsed());
-        let answer = result.map(|view| (view, self.replica_times.waits(sent_at, applying)));
+        let waits = self.timer.waits(to.called_at, taken_at, applying);
+        let answer = result.map(|view| (view, waits));
         self.answers.add(to.thread_replies.as_ref(), Delivery::Read(to.caller, answer));
     }
 

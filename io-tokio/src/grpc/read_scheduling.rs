@@ -80,7 +80,7 @@ impl ServiceContext {
         if request.is_heavy(&view) {
             drop(view);
             turn = Some(self.heavy.turn().await?);
-            trace.step(HAD_TURN);
+            trace.step_in_store(HAD_TURN);
             view = request.authenticated_view(self, credentials, &mut trace.waits).await?;
             if !request.is_serializable() {
                 trace.step(AGREED);
@@ -97,7 +97,7 @@ impl ServiceContext {
             request.read(self, &view, self.replies.reservation(true)?).await
         };
         let answer = self.replies.in_turn(in_turn).await?;
-        trace.step(WAITED);
+        trace.step_in_store(WAITED);
         answer.ok_or_else(|| status(Refusal::Stopped))
     }
 }

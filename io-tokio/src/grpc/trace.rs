@@ -104,7 +104,7 @@ impl Trace {
         }
     }
 
-    /// Records the end of a step that has read keys.
+    /// Records the end of a step that has read keys, or waited for other reads.
     pub(super) fn step_in_store(&mut self, name: &'static str) {
         let began_at = self.last_step_ended_at();
         self.step(name);
@@ -230,7 +230,7 @@ impl Trace {
 fn describe_waits(waits: Waits, took: Duration) -> String {
     let mut parts = waits.divide(took);
     parts.sort_by_key(|(_, wait)| Reverse(*wait));
-    parts.map(|(cause, wait)| format!("{cause} {}", show_duration(wait))).join(", ")
+    parts.map(|(cause, wait)| format!("{cause} {:.1}ms", wait.as_secs_f64() * 1e3)).join(", ")
 }
 
 /// The time `ago` before now.
@@ -355,6 +355,6 @@ mod tests {
     fn longest_wait_is_named_first() {
         let waits = Waits { peer: Duration::from_millis(70), ..Waits::default() };
         let described = describe_waits(waits, Duration::from_millis(100));
-        assert_eq!(described, "peer 70ms, queue 30ms, disk 0s, store 0s");
+        assert_eq!(described, "peer 70.0ms, queue 30.0ms, disk 0.0ms, store 0.0ms");
     }
 }

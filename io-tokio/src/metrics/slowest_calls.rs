@@ -1,7 +1,7 @@
 //! Sums up what the slowest hundredth of the reads and of the writes has waited for.
 //!
-//! A threshold follows the 99th percentile. Each call above it raises it by one step, and each other
-//! call lowers it by a 99th of that step, so it rests where one call in a hundred is above it.
+//! A threshold follows the 99th percentile. Each call above it raises it by one step, and each
+//! other call lowers it by a 99th of that step. So it rests where one call in a hundred is above.
 //!
 //! Invariants
 //! - A fast call costs one load and one store, and no memory.
@@ -32,7 +32,7 @@ pub(crate) struct Waits {
     pub(crate) disk: Duration,
     /// For the leader or a quorum, apart from the time for the disk.
     pub(crate) peer: Duration,
-    /// For entries to be applied, or for keys to be read.
+    /// For entries to be applied or keys to be read, also those of other calls.
     pub(crate) store: Duration,
 }
 
