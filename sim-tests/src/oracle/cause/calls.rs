@@ -275,11 +275,14 @@ impl Calls {
             }
             let mut due = since.max(call.hindered_until(truth));
             // The leader asks its fastest followers first, and one of them may have failed.
-            if due < elapsed.now && truth.anywhere(Effect::Delay) >= since {
+            let may_detour = due < elapsed.now && truth.anywhere(Effect::Delay) >= since;
+            if may_detour {
                 due += batch_delay(truth).max(truth.timers.longest(DETOUR_MAX));
             }
-            // Batches may fill a tiny window of appends, again and again.
-            if truth.is_tiny(TightLimit::AppendsInFlight) {
+            // Batches may fill a tiny window of appends, again and again. On a detour, the entries
+            // that did not fit into a tiny append likewise wait for the next batch.
+            let may_leave_entries = may_detour && truth.is_tiny(TightLimit::AppendBytes);
+            if truth.is_tiny(TightLimit::AppendsInFlight) || may_leave_entries {
                 due = due.max(elapsed.idle_since) + batch_delay(truth);
             }
             if way == Way::PhysicalCompaction && truth.is_tiny(TightLimit::CompactedKeys) {
