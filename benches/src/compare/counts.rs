@@ -132,7 +132,7 @@ async fn measure(program: &Path, dumps: &Path, bar: &ProgressBar) -> Outcome<Cos
     Ok(costs)
 }
 
-/// What a member has done in a span of time.
+/// The counts of a member during one span of time.
 struct Window {
     counts: Counts,
     seconds: f64,
