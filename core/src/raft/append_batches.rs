@@ -150,7 +150,12 @@ impl AppendBatches {
         if messages.iter().any(has_entries) {
             let is_close = now.since(core::mem::replace(&mut self.appended_at, now)) < self.delay;
             self.streak = if is_close { STREAK_MIN.min(self.streak + 1) } else { 0 };
-            quorum.extend(self.followers.keys().copied().filter(|member| is_voter(*member)));
+            // A follower that gets no entries, as during its snapshot, helps no write to commit.
+            let gets_entries = |member: MemberId| {
+                messages.iter().any(|it| it.to == member.get() && has_entries(it))
+            };
+            let followers = self.followers.keys().copied();
+            quorum.extend(followers.filter(|member| is_voter(*member) && gets_entries(*member)));
             quorum.sort_by_key(|member| self.followers[member].cost(now));
             let needed = (0..quorum.len()).find(|count| is_quorum_with(&quorum[..*count]));
             quorum.truncate(needed.unwrap_or(usize::MAX));
@@ -208,6 +213,38 @@ impl AppendBatches {
                 follower.held.as_ref().is_none_or(is_timed) && !follower.is_full(),
                 "at {now}, with a timer at {wake}, this batch is held: {follower:?}"
             );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use quorate_proto::raftpb::Entry;
+
+    use super::*;
+
+    #[test]
+    fn no_write_waits_for_a_follower_that_gets_no_entries() {
+        let (idle, working) = (2, 3);
+        let mut batches = AppendBatches::new(Duration::from_millis(5));
+        let mut now = Time::ZERO;
+        batches.handle_answer(now, &Message { from: idle, reject: true, ..Message::default() });
+        for index in 1..=3 * u64::from(STREAK_MIN) {
+            let append = Message {
+                r#type: MessageType::MsgApp as i32,
+                to: working,
+                index: index - 1,
+                entries: vec![Entry { index, ..Entry::default() }],
+                ..Message::default()
+            };
+            let sent = batches.pass(now, vec![append], |_| true, |others| !others.is_empty());
+            assert_eq!(sent.len(), 1, "entry {index} is held back");
+            now = now + Duration::from_millis(1);
+            let context = UNWATCHED;
+            batches
+                .handle_answer(now, &Message { from: working, index, context, ..<_>::default() });
         }
     }
 }
