@@ -124,3 +124,4 @@ pub mod transport;
 pub mod units;
 #[doc(hidden)]
 pub mod version;
+mod when_woken;

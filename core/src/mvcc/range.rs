@@ -52,7 +52,20 @@ pub type Hold<'a> = dyn FnMut(usize) -> Result<(), Refusal> + 'a;
 impl KvView {
     /// Answers a range request. Callers validate its enums: unknown values mean no sorting.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResult, ReadError> {
+        let is_plain = !request.count_only && !request.keys_only && !has_filters(request);
+        if is_plain && request.range_end.is_empty() {
+            return self.range_of_one(request);
+        }
         self.range_holding(request, &mut |_| Ok(()))
+    }
+
+    /// Answers the most frequent read, which needs no list of what was found.
+    fn range_of_one(&self, request: &RangeRequest) -> Result<RangeResult, ReadError> {
+        let main = self.resolve(request.revision)?;
+        let Some(version) = self.index.as_of(&request.key, main).filter(Version::is_live) else {
+            return Ok(RangeResult::default());
+        };
+        Ok(RangeResult { kvs: alloc::vec![self.load(&version)?], count: 1, more: false })
     }
 
     /// Answers a range request; `hold` may refuse the memory it takes.

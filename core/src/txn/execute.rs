@@ -87,7 +87,7 @@ pub fn read_range(
     view: &KvView,
     request: &pb::RangeRequest,
 ) -> Result<pb::RangeResponse, ReadError> {
-    read_range_holding(view, request, &mut |_| Ok(()))
+    Ok(response_of(view, view.range(request)?))
 }
 
 /// Answers a range, as long as `hold` allows the memory it needs.

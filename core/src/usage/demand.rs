@@ -1,7 +1,6 @@
 //! Describes the sender of a call, and the keys that the call uses.
 
 use alloc::sync::Arc;
-use alloc::vec;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::ops::ControlFlow;
@@ -11,7 +10,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::clean_up::Rewrite;
 use super::transaction::Place;
-use super::{PREFIX_BYTES_MAX, cut};
+use super::{PREFIX_BYTES_MAX, Touches, cut};
 use crate::auth::{AuthInfo, Use};
 use crate::input::Request;
 use crate::member::Facts;
@@ -161,15 +160,15 @@ pub struct Demand {
     /// Its kind.
     pub kind: Kind,
     /// Its keys.
-    pub touches: Vec<Touch>,
+    pub touches: Touches,
     /// The places of a transaction's nested ones; `None` for any other call.
     pub(super) nested: Option<Vec<Place>>,
     pub(super) rewrite: Option<Rewrite>,
 }
 
 impl Demand {
-    fn new(kind: Kind, touches: Vec<Touch>) -> Self {
-        Self { kind, touches, nested: None, rewrite: None }
+    fn new(kind: Kind, touch: Touch) -> Self {
+        Self { kind, touches: Touches::One(touch), nested: None, rewrite: None }
     }
 
     /// Describes a call that goes through `State`.
@@ -185,28 +184,28 @@ impl Demand {
 
     /// Describes a put.
     pub fn of_put(put: &pb::PutRequest) -> Self {
-        Self::new(Kind::Call, vec![Touch::put(put)])
+        Self::new(Kind::Call, Touch::put(put))
     }
 
     /// Describes a deletion.
     pub fn of_delete(delete: &pb::DeleteRangeRequest) -> Self {
-        Self::new(Kind::Exempt, vec![Touch::delete(delete)])
+        Self::new(Kind::Exempt, Touch::delete(delete))
     }
 
     /// Describes the grant of a lease.
     pub fn of_grant(_: &pb::LeaseGrantRequest) -> Self {
-        Self::new(Kind::Grant, Vec::new())
+        Self { kind: Kind::Grant, ..Self::default() }
     }
 
     /// Describes a range.
     pub fn of_range(range: &pb::RangeRequest) -> Self {
-        Self::new(Kind::Call, vec![Touch::read(&range.key, &range.range_end)])
+        Self::new(Kind::Call, Touch::read(&range.key, &range.range_end))
     }
 
     /// Describes the creation of a watch.
     pub fn of_watch(watch: &pb::WatchCreateRequest) -> Self {
         let kind = if watch.start_revision > 0 { Kind::ResumedWatch } else { Kind::Watch };
-        Self::new(kind, vec![Touch::read(&watch.key, &watch.range_end)])
+        Self::new(kind, Touch::read(&watch.key, &watch.range_end))
     }
 
     /// Whether the client's user has the permissions for all its keys.

@@ -24,6 +24,7 @@ mod report;
 #[cfg(test)]
 mod tests;
 mod ticket;
+mod touches;
 mod transaction;
 
 pub use demand::{Access, Client, Demand, Kind, Touch};
@@ -31,6 +32,7 @@ pub use limiter::{Held, Limiter};
 pub use prefix_uses::PrefixUses;
 pub use report::{ROWS_MAX, prefixes, share};
 pub use ticket::{Decision, Ending, Refused, Ticket};
+pub use touches::Touches;
 pub use transaction::Part;
 
 /// The longest prefix that is limited, or whose use is counted apart.

@@ -8,6 +8,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Operation;
 use quorate_proto::etcdserverpb::response_op::Response as Answer;
 
+use super::Touches;
 use super::clean_up::Rewrite;
 use super::{Access, Demand, Kind, Touch};
 
@@ -57,7 +58,12 @@ impl Demand {
         let is_deletion =
             touches.iter().any(deletes) && touches.iter().all(|it| deletes(it) || reads_one(it));
         let kind = if is_deletion { Kind::Exempt } else { Kind::Call };
-        Self { kind, touches, nested: Some(nested), rewrite: Rewrite::of(txn) }
+        Self {
+            kind,
+            touches: Touches::Any(touches),
+            nested: Some(nested),
+            rewrite: Rewrite::of(txn),
+        }
     }
 
     /// Whether only the parts of its response show which of its operations have run.
@@ -77,7 +83,7 @@ impl Demand {
             let part = answer_of(&answers, place.txn).and_then(|answer| place.part_in(answer));
             answers.push(part.map(|part| (part.succeeded, &part.parts[..])));
         }
-        for touch in &mut self.touches {
+        for touch in self.touches.iter_mut() {
             let (place, answer) = (touch.place, answer_of(&answers, touch.place.txn));
             touch.is_skipped = !answer.is_some_and(|(succeeded, _)| place.runs(succeeded));
             touch.read_bytes = answer.and_then(|it| place.part_in(it)).map_or(0, |it| it.bytes);

@@ -20,16 +20,7 @@ impl Kv for ServiceContext {
     type RangeStreamStream = Answers<pb::RangeStreamResponse>;
 
     async fn range(&self, request: Request<pb::RangeRequest>) -> Answer<pb::RangeResponse> {
-        let _span = self.inner_span("range", &request, span::of_range);
-        let (mut visit, request) = self.visit("Range", request, Demand::of_range).await?;
-        reads::check_range(&request).inspect_err(|status| visit.fail(status))?;
-        let mut trace = Trace::of_read("range", "/etcdserverpb.KV/Range", "read-only range ");
-        let answer = self.answer_read(&visit.credentials, &request, &mut trace).await;
-        let took = visit.end_traced(self, &trace, &answer, |answer, bytes| {
-            trace::of_range(&request, answer, bytes)
-        });
-        self.metrics.work.note_range(answer.is_ok(), took);
-        answer
+        self.answer_range(request).await
     }
 
     async fn range_stream(
@@ -69,6 +60,51 @@ impl Kv for ServiceContext {
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Answer<pb::PutResponse> {
+        self.answer_put(request).await
+    }
+
+    async fn delete_range(
+        &self,
+        request: Request<pb::DeleteRangeRequest>,
+    ) -> Answer<pb::DeleteRangeResponse> {
+        self.answer_delete_range(request).await
+    }
+
+    async fn txn(&self, request: Request<pb::TxnRequest>) -> Answer<pb::TxnResponse> {
+        self.answer_txn(request).await
+    }
+
+    async fn compact(
+        &self,
+        request: Request<pb::CompactionRequest>,
+    ) -> Answer<pb::CompactionResponse> {
+        let _span = self.inner_span("compact", &request, span::of_compact);
+        ask!(self, Compact, request)
+    }
+}
+
+/// The most frequent calls. Through the trait, each would allocate its future once more.
+impl ServiceContext {
+    pub(super) async fn answer_range(
+        &self,
+        request: Request<pb::RangeRequest>,
+    ) -> Answer<pb::RangeResponse> {
+        let _span = self.inner_span("range", &request, span::of_range);
+        let (mut visit, request) = self.visit("Range", request, Demand::of_range).await?;
+        reads::check_range(&request).inspect_err(|status| visit.fail(status))?;
+        let mut trace = Trace::of_read("range", "/etcdserverpb.KV/Range", "read-only range ");
+        let answer = self.answer_read(&visit.credentials, &request, &mut trace).await;
+        let took = visit.end_traced(self, &trace, &answer, |answer, bytes| {
+            trace::of_range(&request, answer, bytes)
+        });
+        self.metrics.work.note_range(answer.is_ok(), took);
+        answer
+    }
+
+    pub(super) async fn answer_put(
+        &self,
+        request: Request<pb::PutRequest>,
+    ) -> Answer<pb::PutResponse> {
         let _span = self.inner_span("put", &request, span::of_put);
         let (mut visit, put) = self.visit("Put", request, Demand::of_put).await?;
         let mut trace = Trace::of_write("put", "/etcdserverpb.KV/Put");
@@ -85,7 +121,7 @@ impl Kv for ServiceContext {
         answer
     }
 
-    async fn delete_range(
+    pub(super) async fn answer_delete_range(
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Answer<pb::DeleteRangeResponse> {
@@ -106,7 +142,10 @@ impl Kv for ServiceContext {
         answer
     }
 
-    async fn txn(&self, request: Request<pb::TxnRequest>) -> Answer<pb::TxnResponse> {
+    pub(super) async fn answer_txn(
+        &self,
+        request: Request<pb::TxnRequest>,
+    ) -> Answer<pb::TxnResponse> {
         let _span = self.inner_span("txn", &request, span::of_txn);
         let (mut visit, request) = self.visit("Txn", request, Demand::of_txn).await?;
         let parts = trace::parts(&request);
@@ -125,13 +164,5 @@ impl Kv for ServiceContext {
         answer.iter().for_each(|answer| visit.follow(answer));
         visit.end_traced(self, &trace, &answer, |_, bytes| trace::of_txn(parts, bytes));
         answer
-    }
-
-    async fn compact(
-        &self,
-        request: Request<pb::CompactionRequest>,
-    ) -> Answer<pb::CompactionResponse> {
-        let _span = self.inner_span("compact", &request, span::of_compact);
-        ask!(self, Compact, request)
     }
 }

@@ -18,7 +18,7 @@ use quorate_core::auth::{AuthInfo, AuthStore};
 use quorate_core::error::Refusal;
 use quorate_proto::etcdserverpb::auth_server::AuthServer;
 use quorate_proto::etcdserverpb::cluster_server::{Cluster as _, ClusterServer};
-use quorate_proto::etcdserverpb::kv_server::{Kv as _, KvServer};
+use quorate_proto::etcdserverpb::kv_server::KvServer;
 use quorate_proto::etcdserverpb::lease_server::LeaseServer;
 use quorate_proto::etcdserverpb::maintenance_server::MaintenanceServer;
 use quorate_proto::etcdserverpb::quorate_backup_server::QuorateBackupServer;
@@ -241,10 +241,10 @@ impl Services {
 
     fn begin(&self, request: Request<Body>) -> Result<Answering, Status> {
         match request.uri().path() {
-            "/etcdserverpb.KV/Range" => unary!(self, request, range),
-            "/etcdserverpb.KV/Put" => unary!(self, request, put),
-            "/etcdserverpb.KV/DeleteRange" => unary!(self, request, delete_range),
-            "/etcdserverpb.KV/Txn" => unary!(self, request, txn),
+            "/etcdserverpb.KV/Range" => unary!(self, request, answer_range),
+            "/etcdserverpb.KV/Put" => unary!(self, request, answer_put),
+            "/etcdserverpb.KV/DeleteRange" => unary!(self, request, answer_delete_range),
+            "/etcdserverpb.KV/Txn" => unary!(self, request, answer_txn),
             "/etcdserverpb.Cluster/MemberAdd" => unary!(self, request, member_add),
             "/etcdserverpb.Cluster/MemberUpdate" => unary!(self, request, member_update),
             _ => self.0.dispatch(request),

@@ -29,6 +29,7 @@ use super::{Answers, Credentials, ServiceContext, origin};
 use crate::driver::{StreamEntry, WatchStream};
 use crate::metrics::Calls;
 use crate::status::{SENT_AWAY, message_status, status};
+use crate::when_woken::WhenWoken;
 
 #[tonic::async_trait]
 impl Watch for ServiceContext {
@@ -55,7 +56,7 @@ impl Watch for ServiceContext {
             stream,
             watches,
             followed,
-            listening: Some(tokio::spawn(listening)),
+            listening: Some(WhenWoken::new(tokio::spawn(listening))),
             sending_away,
             is_over: false,
             method,
@@ -106,7 +107,7 @@ struct Frames {
     watches: OpenWatches,
     followed: FollowedWatches,
     /// Passes the client's requests to the core, until it sends no more.
-    listening: Option<JoinHandle<Option<Status>>>,
+    listening: Option<WhenWoken<JoinHandle<Option<Status>>>>,
     /// Tells the core when the client shall resume at another member. It is a task of its own, so
     /// that it is not polled for each event.
     sending_away: Option<JoinHandle<()>>,
@@ -160,8 +161,8 @@ impl Stream for Frames {
 impl Drop for Frames {
     fn drop(&mut self) {
         self.sending_away.iter().for_each(JoinHandle::abort);
-        let listening = self.listening.take().filter(|listening| !listening.is_finished());
-        let Some(listening) = listening else { return };
+        let listening = self.listening.as_ref().map(WhenWoken::get);
+        let Some(listening) = listening.filter(|task| !task.is_finished()) else { return };
         listening.abort();
         if !self.is_over {
             // The client left, and no task is left to count that.

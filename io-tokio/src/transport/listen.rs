@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either, select};
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -54,6 +54,7 @@ use super::refusal_log::{HTTP1_PROXY_ADVICE, log_refusal};
 use super::upgrade::{Ending, Upgrade};
 use crate::logging::LastLogged;
 use crate::metrics::Traffic;
+use crate::when_woken::WhenWoken;
 
 /// The first bytes of every HTTP/2 connection, enough to detect it.
 pub(super) const PREFACE_START: &[u8] = b"PRI";
@@ -408,6 +409,13 @@ async fn sniff<T: AsyncRead + Unpin>(io: &mut T, head: &mut BytesMut) -> io::Res
     }
 }
 
+/// The reasons for which the server ends a connection of HTTP/2.
+enum Interruption {
+    /// The server stops, or its client shall connect again. Open calls may finish.
+    Shutdown,
+    TooManyPings,
+}
+
 async fn serve_http2(
     io: FilteredIo<BoxedIo>,
     other_side: RemoteEnd,
@@ -444,12 +452,18 @@ async fn serve_http2(
     let stopped = stop.clone();
     let serving = async {
         let mut connection = pin!(connection);
-        tokio::select! {
-            biased;
-            _ = stop.wait_for(|is_over| *is_over) => connection.as_mut().graceful_shutdown(),
-            () = reconnect.until_due() => connection.as_mut().graceful_shutdown(),
-            () = activity.enough() => return None,
-            ended = connection.as_mut() => return Some(ended),
+        let interruption = pin!(async {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|is_over| *is_over) => Interruption::Shutdown,
+                () = reconnect.until_due() => Interruption::Shutdown,
+                () = activity.enough() => Interruption::TooManyPings,
+            }
+        });
+        match select(WhenWoken::new(interruption), connection.as_mut()).await {
+            Either::Left((Interruption::Shutdown, open)) => open.graceful_shutdown(),
+            Either::Left((Interruption::TooManyPings, _)) => return None,
+            Either::Right((ended, _)) => return Some(ended),
         }
         tokio::select! {
             biased;

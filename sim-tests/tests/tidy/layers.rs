@@ -5,7 +5,7 @@ use super::scan::Source;
 
 /// From the lowest layer up. Modules of one layer do not import each other.
 const LAYERS: [&[&str]; 17] = [
-    &["mutex", "platform", "resolver", "test_points"],
+    &["mutex", "platform", "resolver", "test_points", "when_woken"],
     &["background", "clock", "ids", "io_fault", "overlay", "queue_limits", "secrets", "status"],
     &["address", "bolt", "spans", "tls", "units", "version"],
     &["disk", "srv", "tokens"],

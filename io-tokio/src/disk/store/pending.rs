@@ -1,12 +1,16 @@
 //! The rows that were written since the last checkpoint, in memory.
 //!
-//! Nearly all rows are new records, whose keys ascend. So those of a batch stay together as a
-//! sorted run, and only the other rows are entered one by one. A checkpoint writes all rows to the
-//! disk, and a new `Pending` takes the place of this one.
+//! Nearly all rows are new records, whose keys ascend. So they are appended to a list that all
+//! snapshots share. The few rows of the table `meta` have a list too, and only the other rows are
+//! entered into maps. A checkpoint writes all rows to the disk, and a new `Pending` takes the place
+//! of this one.
 //!
-//! Invariant: if a key is in a run and among the other rows, the other row is newer.
+//! Invariants
+//! - If a key is in a list and among the other rows, the other row is newer.
+//! - Only the newest clone is written.
 
 use std::ops::Bound::{Included, Unbounded};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::storage::{Table, Write};
@@ -18,38 +22,51 @@ const ROW_BYTES: usize = 100;
 /// The written rows. A clone is a snapshot: it does not see later writes.
 #[derive(Clone, Default)]
 pub(super) struct Pending {
-    /// Runs of ascending rows of the table `key`, by their last keys.
-    runs: RedBlackTreeMapSync<Bytes, Box<[(Bytes, Bytes)]>>,
-    /// `None` marks a removed row.
-    others: RedBlackTreeMapSync<(Table, Bytes), Option<Bytes>>,
-    /// The greatest key that was written to the table `key`.
-    last_key: Bytes,
+    /// Ascending rows of the table `key`. Readers need no lock, so they never wait for the writer.
+    records: Arc<boxcar::Vec<(Bytes, Bytes)>>,
+    /// How many of those this snapshot sees.
+    record_count: usize,
+    /// Sorted by key. Every batch rewrites some, and one copy costs less than new paths in a map.
+    meta: Arc<Vec<(Bytes, Bytes)>>,
+    /// For each table. `None` marks a removed row.
+    others: [RedBlackTreeMapSync<Bytes, Option<Bytes>>; Table::ALL.len()],
     bytes: u64,
 }
 
 impl Pending {
     /// Adds a batch. If it writes a row several times, the last write counts.
     pub(super) fn add(&mut self, writes: Vec<Write>) {
-        let mut run: Vec<(Bytes, Bytes)> = Vec::new();
+        assert_eq!(self.record_count, self.records.count(), "an old snapshot is written");
         for Write { table, key, value } in writes {
             self.bytes += (key.len() + value.as_ref().map_or(0, Bytes::len) + ROW_BYTES) as u64;
-            let is_last = table == Table::Key
-                && key > self.last_key
-                && run.last().is_none_or(|(last, _)| key > last);
             match value {
-                Some(value) if is_last => run.push((key, value)),
-                value => {
-                    if is_last {
-                        self.last_key = key.clone();
-                    }
-                    self.others.insert_mut((table, key), value);
+                Some(value) if table == Table::Key && self.is_after_all_records(&key) => {
+                    self.record_count = self.records.push((key, value)) + 1;
                 }
+                Some(value) if table == Table::Meta && !self.is_among_others(table, &key) => {
+                    self.set_meta(key, value);
+                }
+                value => self.others[table as usize].insert_mut(key, value),
             }
         }
-        if let Some((last, _)) = run.last() {
-            self.last_key = last.max(&self.last_key).clone();
-            self.runs.insert_mut(last.clone(), run.into());
+    }
+
+    fn is_among_others(&self, table: Table, key: &Bytes) -> bool {
+        self.others[table as usize].contains_key(key)
+    }
+
+    fn set_meta(&mut self, key: Bytes, value: Bytes) {
+        let rows = Arc::make_mut(&mut self.meta);
+        match rows.binary_search_by(|(listed, _)| listed.cmp(&key)) {
+            Ok(place) => rows[place].1 = value,
+            Err(place) => rows.insert(place, (key, value)),
         }
+    }
+
+    fn is_after_all_records(&self, key: &Bytes) -> bool {
+        let listed = self.record_count.checked_sub(1).map(|last| &self.records[last].0);
+        let other = self.others[Table::Key as usize].last().map(|(last, _)| last);
+        Some(key) > listed.max(other)
     }
 
     /// Estimated memory.
@@ -63,13 +80,10 @@ impl Pending {
 
     /// Returns a written row: `Some(None)` if it was removed, `None` if it was not written.
     pub(super) fn get(&self, table: Table, key: &[u8]) -> Option<Option<Bytes>> {
-        if self.is_empty() {
-            return None;
-        }
-        if let Some(value) = self.others.get(&(table, Bytes::copy_from_slice(key))) {
+        if let Some(value) = self.others[table as usize].get(key) {
             return Some(value.clone());
         }
-        let (found, value) = self.runs_from(table, key).next()?;
+        let (found, value) = self.listed_from(table, key).next()?;
         (found == key).then(|| Some(value.clone()))
     }
 
@@ -81,28 +95,39 @@ impl Pending {
         from: &'a [u8],
         until: &'a [u8],
     ) -> impl Iterator<Item = (&'a Bytes, Option<&'a Bytes>)> {
-        let mut runs = self.runs_from(table, from).peekable();
-        let others = self.others.range((table, Bytes::copy_from_slice(from))..);
-        let mut others = others.take_while(move |((at, _), _)| *at == table).peekable();
+        let mut listed = self.listed_from(table, from).peekable();
+        let others = self.others[table as usize].range::<[u8], _>((Included(from), Unbounded));
+        let mut others = others.peekable();
         let merged = std::iter::from_fn(move || {
-            let other = others.peek().map(|((_, key), _)| key);
-            if let Some((key, value)) = runs.next_if(|(key, _)| other.is_none_or(|it| key < it)) {
+            let other = others.peek().map(|(key, _)| *key);
+            if let Some((key, value)) = listed.next_if(|(key, _)| other.is_none_or(|it| key < it)) {
                 return Some((key, Some(value)));
             }
-            runs.next_if(|(replaced, _)| Some(replaced) == other);
-            others.next().map(|((_, key), value)| (key, value.as_ref()))
+            listed.next_if(|(replaced, _)| Some(replaced) == other);
+            others.next().map(|(key, value)| (key, value.as_ref()))
         });
         merged.take_while(move |(key, _)| until.is_empty() || *key < until)
     }
 
-    fn runs_from<'a>(
-        &'a self,
-        table: Table,
-        from: &'a [u8],
-    ) -> impl Iterator<Item = &'a (Bytes, Bytes)> {
-        let runs = self.runs.range::<[u8], _>((Included(from), Unbounded));
-        runs.take_while(move |_| table == Table::Key)
-            .flat_map(move |(_, run)| &run[run.partition_point(|(key, _)| key < from)..])
+    fn listed_from(&self, table: Table, from: &[u8]) -> impl Iterator<Item = &(Bytes, Bytes)> {
+        let count = match table {
+            Table::Key => self.record_count,
+            Table::Meta => self.meta.len(),
+            _ => 0,
+        };
+        let row = move |place: usize| match table {
+            Table::Key => &self.records[place],
+            _ => &self.meta[place],
+        };
+        let is_before = |place: usize| row(place).0 < from;
+        // Most reads are of records that are older than all of these.
+        let mut unknown = if count > 0 && is_before(0) { 1..count } else { 0..0 };
+        while !unknown.is_empty() {
+            let middle = unknown.start.midpoint(unknown.end);
+            unknown =
+                if is_before(middle) { middle + 1..unknown.end } else { unknown.start..middle };
+        }
+        (unknown.start..count).map(row)
     }
 }
 
@@ -154,6 +179,10 @@ mod tests {
 
     #[test]
     fn every_order_of_writes_reads_like_a_map() {
+        [Table::Key, Table::Meta, Table::Lease].into_iter().for_each(compare_with_a_map);
+    }
+
+    fn compare_with_a_map(table: Table) {
         let (keys, values) = (["a", "b", "c"], ["0", "1", "2", "3"]);
         // Each of four writes has a key, may be a removal, and may end its batch.
         for choices in 0..12_usize.pow(4) {
@@ -161,7 +190,7 @@ mod tests {
             let mut model = std::collections::BTreeMap::new();
             for (step, value) in (0..).zip(values) {
                 let choice = choices / 12_usize.pow(step) % 12;
-                let row = write(Table::Key, keys[choice / 4], (choice & 1 == 0).then_some(value));
+                let row = write(table, keys[choice / 4], (choice & 1 == 0).then_some(value));
                 model.insert(row.key.clone(), row.value.clone());
                 batch.push(row);
                 if choice & 2 == 0 {
@@ -170,9 +199,9 @@ mod tests {
             }
             pending.add(batch);
             for key in keys.map(Bytes::from) {
-                assert_eq!(pending.get(Table::Key, &key).as_ref(), model.get(&key), "{choices}");
+                assert_eq!(pending.get(table, &key).as_ref(), model.get(&key), "{choices}");
                 let expected = model.range(key.clone()..).map(|(key, value)| (key, value.as_ref()));
-                assert!(pending.scan(Table::Key, &key, &[]).eq(expected), "{choices}");
+                assert!(pending.scan(table, &key, &[]).eq(expected), "{choices}");
             }
         }
     }
