@@ -9,7 +9,7 @@ permissions:
 jobs:
   files:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     defaults:
       run:
         # A login shell has the programs of micromamba.

@@ -273,6 +273,7 @@ fn pgo_workload_runs() {
     let printed = run(&mut load);
     let once = printed.lines().filter(|line| line.contains(" --streams 100 ")).count();
     assert_eq!(once, 2, "on one member and on three: {printed}");
+    assert!(printed.contains("bench kubernetes --nodes 8 "), "{printed}");
 }
 
 /// Builds the package, and checks its contents.
