@@ -78,7 +78,7 @@ use crate::time::{Time, Wake};
 use crate::upkeep::announce::Announcer;
 use crate::upkeep::autocompact::AutoCompactor;
 use crate::upkeep::compare::DigestHistory;
-use crate::watch::{self, Hub};
+use crate::watch::{self, HistorySlices, Hub};
 
 /// A read that waits in the read queue.
 #[derive(Debug)]
@@ -179,7 +179,7 @@ impl State {
         let Progress { metadata, digest } = &replicated.progress;
         let integrity =
             Integrity::load(snapshot.as_ref(), DigestHistory::from((metadata.index, *digest)))?;
-        let hub = Hub::new(watch::HubConfig {
+        let mut hub = Hub::new(watch::HubConfig {
             cluster: config.cluster,
             member: config.member,
             seed: config.seed,
@@ -187,6 +187,9 @@ impl State {
             revision: replicated.kv.revision(),
             tight_limits: config.tight_limits,
         });
+        if config.reads_history_apart {
+            hub.leave_reads_to_shell();
+        }
         let auth_store = &replicated.auth.auth_store;
         let mut this = Self {
             checked_rights: (auth_store.is_enabled(), auth_store.revision()),
@@ -429,6 +432,14 @@ impl State {
         self.applied_batch.has_new_view = true;
     }
 
+    fn handle_history_read(&mut self, slices: HistorySlices) {
+        if self.integrity.is_fenced() {
+            self.hub.outdate_history_read();
+        }
+        let compacted = self.replicated.kv.compacted();
+        self.run_or_fence(|this| this.hub.handle_history_read(slices, compacted));
+    }
+
     fn handle_synced(&mut self, number: u64) {
         while let Some(batch) = self.batches_in_flight.pop_front_if(|it| it.number <= number) {
             if let Some(metadata) = batch.sync {
@@ -485,6 +496,7 @@ impl Machine for State {
                 self.hub.handle_ready(self.now, stream, frames);
             }
             StateInput::StreamSentAway { stream } => self.hub.send_away(stream),
+            StateInput::HistoryRead(slices) => self.handle_history_read(slices),
             StateInput::StreamClosed { stream } => self.hub.close(stream),
             StateInput::EtcdMembers { members } => self.handle_etcd_members(members),
             StateInput::Stored { number, snapshot } => self.handle_stored(number, snapshot),

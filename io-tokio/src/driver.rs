@@ -40,6 +40,7 @@ mod driver_log;
 mod event_loop;
 mod fitness;
 mod handle;
+mod history_reader;
 mod messages;
 mod published;
 mod raft_log;

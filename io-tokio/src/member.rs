@@ -395,6 +395,7 @@ fn configure(
     let seed = rand::random();
     debug!(seed, "random seed of this run");
     let mut config = Config::shipped();
+    config.reads_history_apart = true;
     config.member = bootstrap.member;
     config.cluster = bootstrap.cluster;
     config.name = settings.name.clone();

@@ -59,6 +59,7 @@ impl Canonical for StateInput {
             Self::CallEnded { token } => tag(31, out).put(token),
             Self::Deadline { token, at } => tag(33, out).put(token).put(&at.0),
             Self::StreamSentAway { stream } => tag(34, out).put(stream),
+            Self::HistoryRead(_) => tag(35, out),
             Self::TokenUsed { token } => tag(27, out).put(token.as_bytes()),
             Self::Report { from, report } => tag(23, out).put(from).put_message(report),
             Self::Correction { from, correction } => tag(24, out).put(from).put_message(correction),
@@ -82,6 +83,7 @@ impl Canonical for StateOutput {
             Self::Store(batch) => tag(7, out).put(batch),
             Self::Send { to, message } => tag(10, out).put(to).put(message),
             Self::Note(note) => tag(11, out).put(note),
+            Self::ReadHistory(_) => tag(13, out),
             Self::Halt(fault) => tag(12, out).put(fault.what.as_str()),
         };
     }

@@ -104,6 +104,7 @@ fn state_inputs_differ() {
         StateInput::CallEnded { token: Token(7) },
         StateInput::Deadline { token: Token(7), at: crate::time::Time(8) },
         StateInput::StreamSentAway { stream },
+        StateInput::HistoryRead(Default::default()),
         StateInput::TokenUsed { token: "a.1".into() },
         StateInput::StreamReady { stream, frames: 7 },
         StateInput::StreamClosed { stream },

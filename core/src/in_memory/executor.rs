@@ -52,6 +52,7 @@ impl<S: Machine<Input = StateInput>> Executor<'_, S> {
             StateOutput::Publish(view) => outbox.view = Some(view),
             StateOutput::Store(batch) => self.store(&batch),
             StateOutput::Backup { changes, leads } => outbox.backup.push((changes, leads)),
+            StateOutput::ReadHistory(read) => self.state.handle(self.now, read.run()),
             StateOutput::Send { to, message } => {
                 let packet = |message| Packet { from: self.id, to, message, snapshot: None };
                 outbox.packets.extend(message.message.map(packet));

@@ -121,6 +121,9 @@ pub struct Config {
     pub expires_proposals: bool,
     /// Whether the state notes [deleted keys](super::Note::KeysDeleted), for an audit log.
     pub notes_deletions: bool,
+    /// Whether the shell [reads history](super::StateOutput::ReadHistory) for late watchers.
+    /// Otherwise the state does that between its other work, in small steps.
+    pub reads_history_apart: bool,
 }
 
 impl Default for Config {
@@ -168,6 +171,7 @@ impl Default for Config {
             knows_limits: false,
             expires_proposals: false,
             notes_deletions: false,
+            reads_history_apart: false,
         }
     }
 }
@@ -175,7 +179,8 @@ impl Default for Config {
 impl Config {
     /// The settings of a server that is started without flags and has no memory limit, for one
     /// member without a name. Unlike [`default`](Self::default), they turn on what Quorate adds to
-    /// raft.
+    /// raft. A server also sets [`reads_history_apart`](Self::reads_history_apart), which is off
+    /// here because it adds to a shell's duties.
     pub fn shipped() -> Self {
         let etcd = Self::default();
         Self {

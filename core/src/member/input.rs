@@ -17,6 +17,7 @@ use crate::input::{Memory, Request};
 use crate::peer::Message;
 use crate::storage::StateRead;
 use crate::time::Time;
+use crate::watch::HistorySlices;
 
 super::inputs! {
     /// Inputs of the [`Replica`](super::Replica).
@@ -264,6 +265,8 @@ super::inputs! {
             /// The stream.
             stream: StreamId,
         },
+        /// The result of [`ReadHistory`](super::StateOutput::ReadHistory).
+        HistoryRead(HistorySlices),
     }
 }
 

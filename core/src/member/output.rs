@@ -15,6 +15,7 @@ use crate::ids::{MemberId, StreamId, Token};
 use crate::output::{Batch, Persist, Response};
 use crate::storage::SnapshotMetadata;
 use crate::view::View;
+use crate::watch::HistoryRead;
 
 /// Outputs of the [`Replica`](super::Replica).
 #[derive(Clone, Debug, PartialEq)]
@@ -100,6 +101,9 @@ pub enum StateOutput {
         /// This member's right to write the backup.
         leads: Option<Leadership>,
     },
+    /// To any thread, if [`Config::reads_history_apart`](super::Config::reads_history_apart): a
+    /// read for late watchers; answered by `HistoryRead`. The next one follows that answer.
+    ReadHistory(HistoryRead),
     /// To the transport: a message to another member.
     Send {
         /// The receiver.

@@ -108,6 +108,7 @@ record! {
     knows_limits: bool = "34", bool::clone, identity;
     expires_proposals: bool = "35", bool::clone, identity;
     notes_deletions: bool = "36", bool::clone, identity;
+    reads_history_apart: bool = "37", bool::clone, identity;
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]

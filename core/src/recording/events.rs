@@ -19,6 +19,7 @@ use crate::input::{Followers, Memory, Role};
 use crate::member::{Limits, StateInput, Step, ToState};
 use crate::storage::{Entry, EntryKind, StateRead};
 use crate::time::Time;
+use crate::watch::HistorySlices;
 
 /// The first record of a file of inputs.
 #[derive(Clone, PartialEq, Message)]
@@ -60,7 +61,7 @@ pub struct Event {
     #[prost(
         oneof = "Action",
         tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, \
-                24, 25, 26, 27, 28, 29, 30, 31, 32, 33"
+                24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34"
     )]
     pub action: Option<Action>,
 }
@@ -165,6 +166,9 @@ pub enum Action {
     /// `LogEnd`: the term and the index
     #[prost(message, tag = "33")]
     LogEnd(Pair),
+    /// `HistoryRead`, without the slices: the replayed state reads them itself
+    #[prost(message, tag = "34")]
+    HistoryRead(()),
 }
 
 /// A drain, and an outline of what it took.
@@ -339,6 +343,7 @@ impl Action {
             StateInput::CallEnded { token } => Self::CallEnded(token.get()),
             StateInput::Deadline { token, at } => Self::Deadline(pair(token.get(), at.0)),
             StateInput::StreamSentAway { stream } => Self::StreamSentAway(stream.get()),
+            StateInput::HistoryRead(_) => Self::HistoryRead(()),
             StateInput::TokenUsed { token } => Self::TokenUsed(token.clone()),
             StateInput::StreamReady { stream, frames } => {
                 Self::StreamReady(pair(stream.get(), *frames as u64))
@@ -455,6 +460,7 @@ impl Action {
                 StateInput::FilesRewritten { snapshot: Arc::clone(snapshot) }
             }
             Self::Synced(number) => StateInput::Synced { number },
+            Self::HistoryRead(()) => StateInput::HistoryRead(HistorySlices::default()),
             Self::TakeSnapshot(()) => relayed(ToState::TakeSnapshot),
             Self::Election(is_under_way) => relayed(ToState::Election { is_under_way }),
             Self::LogEnd(end) => relayed(log_end(end)),

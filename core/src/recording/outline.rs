@@ -59,6 +59,8 @@ impl Outline {
             // Earlier releases wrote this format without them.
             StateOutput::Backup { .. }
             | StateOutput::Note(Note::AmbiguousRole { .. } | Note::KeysDeleted { .. }) => {}
+            // The frames that follow show what it has read.
+            StateOutput::ReadHistory(_) => {}
             StateOutput::Note(_) => self.put(&[17]),
             StateOutput::Halt(_) => self.put(&[18]),
         }

@@ -75,6 +75,8 @@ impl State {
         if self.integrity.is_fenced() {
             return self.collect_fenced_outputs();
         }
+        let read = self.hub.poll_history_read(self.replicated.kv.now());
+        self.outputs.extend(read.map(StateOutput::ReadHistory));
         while let Some((stream, frame)) = self.hub.poll_frame() {
             self.outputs.push_back(StateOutput::Stream { stream, frame });
         }

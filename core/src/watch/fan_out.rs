@@ -19,6 +19,7 @@ struct Previous<'a> {
 
 impl Previous<'_> {
     fn get(&mut self, n: usize, event: &Event) -> Result<Option<KeyValue>, StorageFault> {
+        self.read.resize(self.read.len().max(n + 1), None);
         if self.read[n].is_none() {
             self.read[n] = Some(read_previous(event, self.history)?);
         }
@@ -59,11 +60,7 @@ impl Hub {
             return Ok(());
         }
         self.recent.push(changes);
-        if !self.catching_up.is_empty() {
-            self.throttle.note_applied(changes);
-        }
         let mut previous = Previous { history, read: Vec::new() };
-        previous.read.resize(changes.events.len(), None);
         let mut result = Ok(());
         for concerned in self.concerned(changes).chunk_by(|a, b| a.0 == b.0) {
             if let Err(fault) = self.tell(concerned, changes, &mut previous) {
@@ -83,6 +80,7 @@ impl Hub {
         self.revision = history.revision();
         self.recent.clear();
         self.history_cache.clear();
+        self.outdate_history_read();
         let mut late = Vec::new();
         for (slot, watcher) in self.watchers.iter_mut() {
             if watcher.sync_state == SyncState::Synced {

@@ -1,6 +1,7 @@
 //! Caches the last slices of history: watchers that are about equally far behind share a read.
 
 use alloc::collections::VecDeque;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -17,9 +18,10 @@ use crate::tight_limits::{TightLimit, TightLimits};
 const PACE_FIRST: usize = 64;
 
 /// A few slices, and how many records the next one may have.
+#[derive(Clone)]
 pub(super) struct HistoryCache {
-    /// The newest slice last.
-    slices: VecDeque<HistorySlice>,
+    /// The newest slice last. Clones share them.
+    slices: VecDeque<Arc<HistorySlice>>,
     /// Records in the next slice, adapted to the size of the one before: a backlog of large values
     /// is never in memory at once.
     pace: usize,
@@ -90,7 +92,7 @@ impl HistoryCache {
                 if self.slices.len() >= self.slices_max {
                     self.slices.pop_front();
                 }
-                self.slices.push_back(slice);
+                self.slices.push_back(Arc::new(slice));
                 (self.slices.len() - 1, records)
             }
         };
@@ -133,7 +135,7 @@ impl HistoryCache {
         let count_max = if behind == 0 { 0 } else { self.slices_max };
         assert!(count <= count_max, "{count} slices of history are kept for {behind} watchers");
         assert!((1..=CATCH_UP_REVISIONS_MAX).contains(&pace), "slices get {pace} records");
-        for HistorySlice { from, reached, .. } in &self.slices {
+        for HistorySlice { from, reached, .. } in self.slices.iter().map(Arc::as_ref) {
             let fits = *reached <= revision.next();
             assert!(fits, "at {revision}, a slice of history goes from {from} to {reached}");
         }

@@ -10,6 +10,7 @@ use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchRespons
 
 use super::history_cache::HistoryCache;
 use super::index::Index;
+use super::read_queue::ReadQueue;
 use super::recent::Recent;
 use super::responses::{self, HeaderFields};
 use super::stream::{Message, Messages, Stream};
@@ -74,6 +75,7 @@ pub struct Hub {
     pub(super) recent: Recent,
     pub(super) history_cache: HistoryCache,
     pub(super) throttle: CatchUpThrottle,
+    pub(super) read_queue: ReadQueue,
     tight_limits: TightLimits,
     /// Number of watchers queued for catching up, over all streams.
     pub(super) behind: usize,
@@ -102,6 +104,7 @@ impl Hub {
             recent: Recent::new(tight_limits),
             history_cache: HistoryCache::new(tight_limits),
             throttle: CatchUpThrottle::new(tight_limits),
+            read_queue: ReadQueue::default(),
             tight_limits,
             behind: 0,
             ready: VecDeque::new(),

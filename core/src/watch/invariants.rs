@@ -111,7 +111,8 @@ impl Hub {
             "stream {id} is not listed as ready"
         );
         let can_run = stream.has_room() && !stream.behind.is_empty();
-        let is_listed = stream.is_running && self.catching_up.contains(&id);
+        let is_queued = self.catching_up.contains(&id) || self.read_queue.streams.contains(&id);
+        let is_listed = stream.is_running && is_queued;
         assert!(is_listed || !(can_run || stream.is_running), "stream {id} never catches up");
 
         assert!(

@@ -19,8 +19,9 @@
 //! is *behind* stores the first revision it was not sent, and catches up in slices, in turns with
 //! all others and off the path of new changes: a slow watcher delays no other. The newest revisions
 //! are kept in memory, and so are the last few slices read from history: a thousand watchers that
-//! are about equally far behind cost one read of history, not a thousand. A *canceled* one fell
-//! behind a compaction or lost its permission, and only holds its id.
+//! are about equally far behind cost one read of history, not a thousand. A shell can run
+//! those reads [on another thread](HistoryRead). A *canceled* watcher fell behind a compaction or
+//! lost its permission, and only holds its id.
 //!
 //! Flow control: the shell holds at most [`STREAM_FRAMES_MAX`](crate::limits::STREAM_FRAMES_MAX)
 //! frames of a stream and returns credit as it passes them on. Every frame costs credit, replies
@@ -63,18 +64,22 @@ pub use crate::renamed::in_watch::*;
 mod catch_up;
 mod fan_out;
 mod history_cache;
+mod history_read;
 mod hub;
 mod index;
 mod interval_tree;
 mod invariants;
 mod progress;
+mod read_queue;
 mod recent;
 mod responses;
 mod rights;
+mod slices;
 mod stream;
 mod throttle;
 mod watcher;
 
+pub use history_read::{HistoryRead, HistorySlices};
 pub use hub::{Counts, Hub, HubConfig};
 #[cfg(feature = "internal")]
 pub use progress::is_sent_away;

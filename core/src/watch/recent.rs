@@ -38,7 +38,7 @@ pub(super) fn touches(event: &Event, keys: &KeyRange) -> bool {
 }
 
 /// Bytes of keys and values in a revision.
-pub(super) fn changes_bytes(changes: &Changes) -> usize {
+fn changes_bytes(changes: &Changes) -> usize {
     changes.events.iter().map(event_bytes).sum()
 }
 

@@ -49,7 +49,7 @@ pub(super) struct Stream {
     pub(super) tick: Option<Time>,
     /// Whether it is in the hub's list of streams with frames to take.
     pub(super) is_ready: bool,
-    /// Whether it is in the hub's list of streams with watchers to catch up.
+    /// Whether it is in the hub's list of streams with watchers to catch up, or waits for a read.
     pub(super) is_running: bool,
     /// Set while its client is sent away: the watches after this bound still lack their progress.
     pub(super) told_up_to: Option<Bound<WatchId>>,

@@ -36,6 +36,7 @@ mod transcript;
 mod txn_requests;
 mod watch_catch_up;
 mod watch_history;
+mod watch_history_reads;
 mod watch_property;
 mod watch_scripts;
 mod write_answers;

@@ -1,4 +1,4 @@
-//! The pace and the cost of catching up, on a member that is busy with writes.
+//! The cost of catching up, on a member that is busy with writes.
 
 use std::time::Duration;
 
@@ -78,24 +78,6 @@ impl Member {
         let all = Vec::from_iter(first..=self.store.revision().get());
         let counts = Vec::from_iter(self.seen.iter().map(Vec::len));
         assert!(self.seen.iter().all(|seen| *seen == all), "{counts:?} of {}", all.len());
-    }
-}
-
-#[test]
-fn late_watchers_catch_up_in_as_much_time_as_they_have_lost() {
-    const LOST_TURNS: usize = 30;
-    // Few large values, and many small ones.
-    for (puts, value_bytes) in [(4, 10_000), (100, 10)] {
-        for watchers in [1, 2] {
-            let mut member = Member::new();
-            member.put(LOST_TURNS * puts, value_bytes);
-            (0..watchers).for_each(|_| member.watch_all_from(2));
-            for _ in 0..LOST_TURNS {
-                member.put(puts, value_bytes);
-                member.step();
-            }
-            member.assert_all_seen_from(2);
-        }
     }
 }
 

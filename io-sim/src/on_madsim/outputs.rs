@@ -106,6 +106,7 @@ impl Member {
                 self.observer.tell_if_any(self.proposals.observe_sent(member, &message));
                 self.send(to, message, None);
             }
+            StateOutput::ReadHistory(read) => self.give_state(read.run()),
             StateOutput::Note(note) => self.observer.tell_note(member, &note),
             StateOutput::Halt(fault) => return Err(self.halt(fault)),
             // There is no bucket here.

@@ -123,6 +123,7 @@ impl Host {
             peer_urls: vec![url(self.plan.is_secure, place, PEER_PORT)],
         };
         let mut config = Config::shipped();
+        config.reads_history_apart = true;
         (config.member, config.cluster) = (member_id(self.place), CLUSTER);
         config.name.clone_from(&settings.name);
         config.client_urls = settings.advertise_client.iter().map(ToString::to_string).collect();

@@ -178,6 +178,7 @@ impl Describe for StateOutput {
             Self::Store(batch) => format!(">store {} {} rows", batch.index, batch.writes.len()),
             Self::Backup { changes, .. } => format!(">backup {} entries", changes.len()),
             Self::Send { to, message } => format!(">{to} {}", message.describe()),
+            Self::ReadHistory(_) => String::from(">read history"),
             Self::Note(note) => format!(">{}", short(note)),
             Self::Halt(fault) => format!(">halt {fault}"),
             _ => String::from(">other"),

@@ -286,6 +286,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             Event::Disk(node, boot, operation) if !self.is_stale(node, boot) => {
                 self.complete_on_disk(node, operation);
             }
+            Event::HistoryRead(node, boot, read) if !self.is_stale(node, boot) => {
+                self.complete_history_read(node, &read);
+            }
             Event::Arrive(transit) => self.arrive(transit, None),
             Event::ArriveSnapshot(snapshot) => self.arrive(snapshot.0, Some(snapshot.1)),
             Event::Learn(node, boot, input) if !self.is_stale(node, boot) => {

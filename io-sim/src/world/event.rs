@@ -2,6 +2,7 @@
 
 use quorate_core::ids::MemberId;
 use quorate_core::member::ReplicaInput;
+use quorate_core::watch::HistoryRead;
 
 use super::backups::BackupEvent;
 use super::client::{ToClient, ToMember, Waiter};
@@ -25,6 +26,8 @@ pub(super) enum Event {
     Start(usize),
     /// An operation of a disk is complete.
     Disk(usize, u64, DiskOperation),
+    /// A read of history for late watchers is complete.
+    HistoryRead(usize, u64, HistoryRead),
     /// A message between members arrives.
     Arrive(MessageInFlight),
     /// A complete snapshot arrives.

@@ -33,6 +33,8 @@ pub(super) enum Source {
     Peer(MemberId),
     Calls,
     Streams,
+    /// The thread that reads history for late watchers.
+    History,
     /// The transport, the history check, or the watch on memory.
     Shell,
 }
@@ -105,6 +107,7 @@ impl Input for StateInput {
             | Self::StreamReady { .. }
             | Self::StreamSentAway { .. }
             | Self::StreamClosed { .. } => Source::Streams,
+            Self::HistoryRead(_) => Source::History,
             Self::Ask { from, .. }
             | Self::Answer { from, .. }
             | Self::ChangeRequest { from, .. }

@@ -10,6 +10,7 @@ use quorate_core::member::{
 };
 use quorate_core::peer::Message;
 use quorate_core::storage::EntryKind;
+use quorate_core::watch::{HistoryRead, HistorySlices};
 use quorate_proto::peer::PeerMessage;
 use quorate_proto::raftpb::{self, MessageType};
 
@@ -113,6 +114,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 let action = self.nodes[node].disk.write(now, batch);
                 self.act_for_disk(node, action);
             }
+            StateOutput::ReadHistory(read) => self.begin_history_read(node, read),
             StateOutput::Backup { .. } if !self.nodes[node].is_member() => {}
             StateOutput::Backup { changes, leads } => self.show_to_backup(node, changes, leads),
             StateOutput::Send { to, mut message } => {
@@ -254,6 +256,22 @@ impl<F: Factory, O: Observer> World<F, O> {
             Ok(outcome) => self.answer(node, call, outcome),
             Err(fault) => self.halt(node, fault.what),
         }
+    }
+
+    fn begin_history_read(&mut self, node: usize, read: HistoryRead) {
+        let usual_end = self.now() + MILLISECOND / 10;
+        // Its thread has a low priority.
+        let at = self.orders[node].delay(usual_end, 20 * MILLISECOND);
+        self.queue.push(at, Class::Disk, Event::HistoryRead(node, self.nodes[node].boot, read));
+    }
+
+    pub(super) fn complete_history_read(&mut self, node: usize, read: &HistoryRead) {
+        // A loss is judged when it strikes, so a read that may fail runs in the state's step.
+        let input = match self.nodes[node].read_fault {
+            Some(_) => StateInput::HistoryRead(HistorySlices::default()),
+            None => read.run(),
+        };
+        self.give_state(node, input);
     }
 
     pub(super) fn complete_on_disk(&mut self, node: usize, operation: DiskOperation) {

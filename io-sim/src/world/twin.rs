@@ -160,6 +160,7 @@ fn is_about_one_run(input: &StateInput) -> bool {
             | StreamReady { .. }
             | TokenUsed { .. }
             | StreamSentAway { .. }
+            | HistoryRead(_)
             | Deadline { .. }
             | CallEnded { .. }
     )

@@ -90,6 +90,7 @@ fn configure(size: u64) -> Config {
     config.quota_backend_bytes = 1 << 20;
     (config.has_fast_failover, config.leader_priority) = (true, Some(0));
     config.append_delay = Duration::from_millis(5);
+    config.reads_history_apart = true;
     config.watch_progress_interval = Duration::from_secs(1);
     config.lease_checkpoint_interval = Duration::from_secs(5);
     config

@@ -29,6 +29,8 @@ pub(super) trait LoopBody: Send + 'static {
     /// The messages it receives.
     type Message: Send + 'static;
 
+    /// Tells a body that runs on a thread of its own, and so may start others.
+    fn note_own_thread(&mut self) {}
     /// Runs once, before the first message.
     fn begin(&mut self) {}
 
@@ -176,6 +178,7 @@ impl<T: LoopBody, I: Inbox<T::Message>> Loop<T, I> {
 
 impl<T: LoopBody> Loop<T, Receiver<T::Message>> {
     fn run(mut self) {
+        self.body.note_own_thread();
         self.body.begin();
         while self.receive() {
             match self.body.take(&mut self.turn) {

@@ -17,6 +17,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::call_batches::{Delivery, Outgoing, ReplyTo, WatchSink};
 use super::event_loop::{LoopBody, Next};
+use super::history_reader::HistoryReader;
 use super::messages::{ToReplica, ToState, ToStore};
 use super::published::{Published, Publisher};
 use super::waits::StateTimer;
@@ -34,6 +35,7 @@ pub(super) struct StateLoop<S> {
     store: Sender<ToStore>,
     common: LoopContext,
     publisher: Publisher,
+    history_reader: HistoryReader,
     waiting: HashMap<Token, Waiting, BuildHasherDefault<SpreadHasher>>,
     streams: HashMap<StreamId, WatchSink, BuildHasherDefault<SpreadHasher>>,
     /// Answers that leave for clients' threads at the end of the turn.
@@ -72,6 +74,10 @@ where
     S: Machine<Input = StateInput, Output = StateOutput> + Send + 'static,
 {
     type Message = ToState;
+
+    fn note_own_thread(&mut self) {
+        self.history_reader.may_start_thread = true;
+    }
 
     fn begin(&mut self) {
         self.dispatch();
@@ -129,6 +135,7 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
             store: queues.to_store.clone(),
             common: common.clone(),
             publisher: Publisher::new(view),
+            history_reader: HistoryReader::new(queues.to_state.clone()),
             waiting: HashMap::default(),
             streams: HashMap::default(),
             answers: Outgoing::default(),
@@ -266,6 +273,7 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
                     feed(changes, leads);
                 }
             }
+            StateOutput::ReadHistory(read) => self.history_reader.begin(read),
             StateOutput::Send { to, message } => self.common.transport.send(to, message),
             StateOutput::Note(note) => self.common.observer.on_note(&note),
             StateOutput::Halt(fault) => {

@@ -1,0 +1,139 @@
+//! Queues streams for [reads of history](HistoryRead), so that no write waits for their slices.
+//!
+//! ```text
+//!   catching up --its next watcher needs the store--> queued --> in the read --slices--.
+//!        ^-----------------------------------------------------------------------------'
+//! ```
+//!
+//! Watchers stay in their stream's queue meanwhile. So they can end, or lose their permission, as
+//! at any other time, and their slices are then dropped.
+//!
+//! Invariants
+//! - At most one read runs, and it is for the first streams of the queue.
+//! - A slice is sent only to a watcher that is still where the read found it.
+
+use alloc::collections::VecDeque;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::history_read::{HistoryRead, HistorySlices, Outcome, Plan, Turn};
+use super::hub::Hub;
+use super::slices::{Cursor, SliceError};
+use super::watcher::Slot;
+use crate::error::StorageFault;
+use crate::ids::{Revision, StreamId};
+use crate::mvcc::KvView;
+
+/// The watchers in one read. Many quiet ones, as after a client's reconnection, share a read.
+const WATCHERS_MAX: usize = 256;
+
+/// The streams that wait for the store.
+#[derive(Debug, Default)]
+pub(super) struct ReadQueue {
+    /// Otherwise the hub reads the store in its steps.
+    is_enabled: bool,
+    pub(super) streams: VecDeque<StreamId>,
+    running: Option<HistoryRead>,
+    /// Whether the running read is of a store that has been replaced, or cannot be trusted.
+    is_outdated: bool,
+}
+
+impl Hub {
+    /// From now on, slices from the store are read [by the shell](Self::poll_history_read).
+    pub(crate) fn leave_reads_to_shell(&mut self) {
+        self.read_queue.is_enabled = true;
+    }
+
+    /// Queues a stream whose turn has come, if its next watcher needs the store.
+    pub(super) fn defer_to_history_read(&mut self, id: StreamId) -> bool {
+        let is_deferred = self.read_queue.is_enabled && self.store_readers(id).next().is_some();
+        if is_deferred {
+            self.read_queue.streams.push_back(id);
+        }
+        is_deferred
+    }
+
+    /// A stream's next watchers, as long as they need the store. None if the stream has no room.
+    fn store_readers(&self, id: StreamId) -> impl Iterator<Item = (u64, Cursor)> {
+        let stream = self.streams.get(&id).filter(|stream| stream.has_room());
+        stream.into_iter().flat_map(|stream| &stream.behind).map_while(|(turn, slot)| {
+            let watcher = self.watchers.get(*slot)?;
+            let needs_store = watcher.revoked.is_none() && !self.recent.reaches(watcher.next);
+            needs_store.then(|| (*turn, Cursor::of(watcher)))
+        })
+    }
+
+    /// Begins a read, if streams wait for one and none runs.
+    pub(crate) fn poll_history_read(&mut self, view: &KvView) -> Option<HistoryRead> {
+        let queued = &self.read_queue.streams;
+        if queued.is_empty() || self.read_queue.running.is_some() {
+            return None;
+        }
+        let watchers_each = WATCHERS_MAX.div_ceil(queued.len());
+        let watchers_of = |id| Vec::from_iter(self.store_readers(id).take(watchers_each));
+        let plan = Plan {
+            view: view.clone(),
+            cache: self.history_cache.clone(),
+            budget: self.throttle.full_budget(),
+            streams: queued.iter().take(WATCHERS_MAX).map(|&id| (id, watchers_of(id))).collect(),
+        };
+        self.read_queue.is_outdated = false;
+        Some(self.read_queue.running.insert(HistoryRead(Arc::new(plan))).clone())
+    }
+
+    /// Makes the running read count for nothing. Its streams stay queued for the next one.
+    pub(crate) fn outdate_history_read(&mut self) {
+        self.read_queue.is_outdated = self.read_queue.running.is_some();
+    }
+
+    /// Ends the running read, and sends its slices.
+    pub(crate) fn handle_history_read(
+        &mut self,
+        slices: HistorySlices,
+        compacted: Revision,
+    ) -> Result<(), StorageFault> {
+        let Some(read) = self.read_queue.running.take() else { return Ok(()) };
+        if core::mem::take(&mut self.read_queue.is_outdated) {
+            return Ok(());
+        }
+        let Outcome { cache, streams_served, turns } =
+            slices.0.map_or_else(|| read.0.read(), |outcome| *outcome);
+        self.history_cache = cache;
+        let result = turns.into_iter().try_for_each(|turn| self.send_turn(turn, compacted));
+        for _ in 0..streams_served {
+            self.release_first_stream();
+        }
+        if self.behind == 0 {
+            self.history_cache.clear();
+        }
+        result
+    }
+
+    fn send_turn(&mut self, turn: Turn, compacted: Revision) -> Result<(), StorageFault> {
+        match (self.take_watcher_of(&turn), turn.read) {
+            (Some(slot), read) => self.end_turn(slot, read, compacted),
+            // The store is damaged, whoever has wanted the slice.
+            (None, Err(SliceError::Fault(fault))) => Err(fault),
+            (None, _) => Ok(()),
+        }
+    }
+
+    /// Takes a watcher out of its queue, unless its slice is of no use any more.
+    fn take_watcher_of(&mut self, turn: &Turn) -> Option<Slot> {
+        let stream = self.streams.get_mut(&turn.stream).filter(|stream| stream.has_room())?;
+        let watcher = self.watchers.get(*stream.behind.get(&turn.number)?)?;
+        if watcher.revoked.is_some() || Cursor::of(watcher) != turn.cursor {
+            return None;
+        }
+        self.behind -= 1;
+        stream.behind.remove(&turn.number)
+    }
+
+    fn release_first_stream(&mut self) {
+        let Some(id) = self.read_queue.streams.pop_front() else { return };
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        stream.is_running = false;
+        self.answer_progress(id);
+        self.list_running(id);
+    }
+}

@@ -1,0 +1,66 @@
+//! Runs the state's reads of history for late watchers, on a thread that begins with the first.
+//!
+//! The state has at most one read under way, which bounds the queue.
+
+use std::io;
+use std::sync::mpsc::{Sender, channel};
+use std::thread::JoinHandle;
+
+use quorate_core::member::StateInput;
+use quorate_core::watch::{HistoryRead, HistorySlices};
+
+use super::messages::ToState;
+use crate::background;
+
+const NAME: &str = "history";
+/// On a busy machine, writes come first, but late watchers must still outrun them.
+const NICENESS: i32 = 3;
+
+pub(super) struct HistoryReader {
+    state: Sender<ToState>,
+    /// False in a simulation of whole servers, which has only one thread.
+    pub(super) may_start_thread: bool,
+    thread: Option<(Sender<HistoryRead>, JoinHandle<()>)>,
+}
+
+impl HistoryReader {
+    pub(super) fn new(state: Sender<ToState>) -> Self {
+        Self { state, may_start_thread: false, thread: None }
+    }
+
+    /// Begins a read, whose result arrives in a later turn of the state's loop.
+    pub(super) fn begin(&mut self, read: HistoryRead) {
+        if self.thread.is_none() && self.may_start_thread {
+            self.thread = self.start_thread().ok();
+        }
+        match &self.thread {
+            Some((reads, _)) => drop(reads.send(read)),
+            None => answer(&self.state, read),
+        }
+    }
+
+    fn start_thread(&self) -> io::Result<(Sender<HistoryRead>, JoinHandle<()>)> {
+        let (reads, inbox) = channel();
+        let state = self.state.clone();
+        let work = move || inbox.iter().for_each(|read| answer(&state, read));
+        Ok((reads, background::start(NAME, NICENESS, work)?))
+    }
+}
+
+fn answer(state: &Sender<ToState>, read: HistoryRead) {
+    // After a panic, the state repeats the read. If that panics too, it ends the member.
+    let unread = || StateInput::HistoryRead(HistorySlices::default());
+    let input = background::catch("read of history", || read.run()).unwrap_or_else(unread);
+    // While a view exists, each write copies its path in the index.
+    drop(read);
+    state.send(ToState::Inputs(vec![input])).ok();
+}
+
+/// A read keeps the store open, so it must not outlast the member.
+impl Drop for HistoryReader {
+    fn drop(&mut self) {
+        let Some((reads, thread)) = self.thread.take() else { return };
+        drop(reads);
+        thread.join().ok();
+    }
+}
