@@ -167,6 +167,21 @@ pub struct State {
     outputs: VecDeque<StateOutput>,
 }
 
+fn new_hub(config: &Config, revision: Revision) -> Hub {
+    let mut hub = Hub::new(watch::HubConfig {
+        cluster: config.cluster,
+        member: config.member,
+        seed: config.seed,
+        progress_interval: config.watch_progress_interval,
+        revision,
+        tight_limits: config.tight_limits,
+    });
+    if config.reads_history_apart {
+        hub.leave_reads_to_shell();
+    }
+    hub
+}
+
 impl State {
     /// Rebuilds the state from the store.
     pub fn open(
@@ -179,17 +194,6 @@ impl State {
         let Progress { metadata, digest } = &replicated.progress;
         let integrity =
             Integrity::load(snapshot.as_ref(), DigestHistory::from((metadata.index, *digest)))?;
-        let mut hub = Hub::new(watch::HubConfig {
-            cluster: config.cluster,
-            member: config.member,
-            seed: config.seed,
-            progress_interval: config.watch_progress_interval,
-            revision: replicated.kv.revision(),
-            tight_limits: config.tight_limits,
-        });
-        if config.reads_history_apart {
-            hub.leave_reads_to_shell();
-        }
         let auth_store = &replicated.auth.auth_store;
         let mut this = Self {
             checked_rights: (auth_store.is_enabled(), auth_store.revision()),
@@ -202,7 +206,7 @@ impl State {
             published_members: Vec::new(),
             facts: Facts::default(),
             counters: Counters::default(),
-            hub,
+            hub: new_hub(config, replicated.kv.revision()),
             pending: Pending::new(config),
             membership_changes: Changes::default(),
             transfers: Transfers::new(),
@@ -436,8 +440,7 @@ impl State {
         if self.integrity.is_fenced() {
             self.hub.outdate_history_read();
         }
-        let compacted = self.replicated.kv.compacted();
-        self.run_or_fence(|this| this.hub.handle_history_read(slices, compacted));
+        self.hub.handle_history_read(slices);
     }
 
     fn handle_synced(&mut self, number: u64) {

@@ -241,7 +241,7 @@ mod tests {
             };
             let sent = batches.pass(now, vec![append], |_| true, |others| !others.is_empty());
             assert_eq!(sent.len(), 1, "entry {index} is held back");
-            now = now + Duration::from_millis(1);
+            now += Duration::from_millis(1);
             let context = UNWATCHED;
             batches
                 .handle_answer(now, &Message { from: working, index, context, ..<_>::default() });

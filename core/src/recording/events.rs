@@ -438,10 +438,7 @@ impl Action {
                 StateInput::StreamReady { stream: StreamId(first), frames }
             }
             Self::StreamClosed(stream) => StateInput::StreamClosed { stream: StreamId(stream) },
-            Self::Committed(Entries { entries }) => {
-                let entries = entries.into_iter().map(Entry::try_from);
-                relayed(ToState::Committed { entries: entries.collect::<Result<_, _>>()? })
-            }
+            Self::Committed(entries) => relayed(committed(entries)?),
             Self::BarrierReached(Pair { first, second }) => relayed(ToState::BarrierReached {
                 context: BarrierId(first),
                 index: LogIndex(second),
@@ -482,6 +479,11 @@ impl Action {
             }
         }))
     }
+}
+
+fn committed(Entries { entries }: Entries) -> Result<ToState, Unreadable> {
+    let entries = entries.into_iter().map(Entry::try_from);
+    Ok(ToState::Committed { entries: entries.collect::<Result<_, _>>()? })
 }
 
 const fn log_end(Pair { first, second }: Pair) -> ToState {

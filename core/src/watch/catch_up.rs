@@ -14,7 +14,11 @@ use crate::time::Time;
 impl Hub {
     /// When [`step`](Self::step) is due, if a stream can catch up without more credit; may be past.
     pub fn catch_up_due(&self) -> Option<Time> {
-        (!self.catching_up.is_empty()).then(|| self.throttle.due())
+        self.can_catch_up().then(|| self.throttle.due())
+    }
+
+    fn can_catch_up(&self) -> bool {
+        !self.catching_up.is_empty() || self.read_queue.has_slices()
     }
 
     /// Notes that other requests are being served: steps are small and rare for a while.
@@ -25,12 +29,16 @@ impl Hub {
     /// Catches watchers up, one slice each in turns, until the step's budget is used up; the last
     /// slice may exceed it. Does nothing before it is due.
     pub fn step(&mut self, now: Time, history: &dyn History) -> Result<(), StorageFault> {
-        if self.catching_up.is_empty() {
+        if !self.can_catch_up() {
             return Ok(());
         }
         let Some(budget) = self.throttle.take(now, self.behind) else { return Ok(()) };
         let mut records_left = budget.records_max;
         while records_left > 0 {
+            if let Some(records) = self.send_read_slice(history.compacted())? {
+                records_left = records_left.saturating_sub(records.max(1));
+                continue;
+            }
             let Some(id) = self.catching_up.pop_front() else { break };
             if self.defer_to_history_read(id) {
                 continue;

@@ -13,11 +13,11 @@ use super::history_cache::HistoryCache;
 use super::recent::event_bytes;
 use super::slices::{Cursor, Slice, SliceError, SliceReader};
 use super::throttle::StepBudget;
+use crate::history::History;
 use crate::ids::StreamId;
 use crate::member::StateInput;
-use crate::mvcc::KvView;
 
-/// A read ends after about so many full slices, because the state's thread must queue them at once.
+/// A read ends after about so many full slices, which stay in memory until they are sent.
 const SLICES_MAX: usize = 8;
 
 /// Work on the store that the state leaves to its shell. [`run`](Self::run) it on any thread.
@@ -29,7 +29,7 @@ pub struct HistoryRead(pub(super) Arc<Plan>);
 pub struct HistorySlices(pub(super) Option<Box<Outcome>>);
 
 pub(super) struct Plan {
-    pub(super) view: KvView,
+    pub(super) view: Box<dyn History + Send + Sync>,
     pub(super) cache: HistoryCache,
     pub(super) budget: StepBudget,
     /// Each stream's next watchers, with their turns in its queue.
@@ -45,7 +45,7 @@ pub(super) struct Outcome {
 }
 
 /// The slice of one watcher.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) struct Turn {
     pub(super) stream: StreamId,
     pub(super) number: u64,
@@ -65,7 +65,7 @@ impl Plan {
     pub(super) fn read(&self) -> Outcome {
         let mut cache = self.cache.clone();
         let mut reader = SliceReader {
-            history: &self.view,
+            history: &*self.view,
             recent: None,
             cache: &mut cache,
             until: self.view.revision(),

@@ -1,17 +1,18 @@
 //! Queues streams for [reads of history](HistoryRead), so that no write waits for their slices.
 //!
 //! ```text
-//!   catching up --its next watcher needs the store--> queued --> in the read --slices--.
-//!        ^-----------------------------------------------------------------------------'
+//!   catching up --its next watcher needs the store--> queued --> in the read --> has slices --.
+//!        ^--------------------------------------------------------the steps have sent them----'
 //! ```
 //!
 //! Watchers stay in their stream's queue meanwhile. So they can end, or lose their permission, as
 //! at any other time, and their slices are then dropped.
 //!
 //! Invariants
-//! - At most one read runs, and it is for the first streams of the queue.
+//! - At most one read runs or has unsent slices, and it is for the first streams of the queue.
 //! - A slice is sent only to a watcher that is still where the read found it.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -21,8 +22,8 @@ use super::hub::Hub;
 use super::slices::{Cursor, SliceError};
 use super::watcher::Slot;
 use crate::error::StorageFault;
+use crate::history::History;
 use crate::ids::{Revision, StreamId};
-use crate::mvcc::KvView;
 
 /// The watchers in one read. Many quiet ones, as after a client's reconnection, share a read.
 const WATCHERS_MAX: usize = 256;
@@ -36,6 +37,16 @@ pub(super) struct ReadQueue {
     running: Option<HistoryRead>,
     /// Whether the running read is of a store that has been replaced, or cannot be trusted.
     is_outdated: bool,
+    /// The slices of the last read. Steps send them, so that a call waits for one at most.
+    unsent: VecDeque<Turn>,
+    /// The number of streams that the last read has served.
+    streams_served: usize,
+}
+
+impl ReadQueue {
+    pub(super) fn has_slices(&self) -> bool {
+        !self.unsent.is_empty()
+    }
 }
 
 impl Hub {
@@ -64,15 +75,18 @@ impl Hub {
     }
 
     /// Begins a read, if streams wait for one and none runs.
-    pub(crate) fn poll_history_read(&mut self, view: &KvView) -> Option<HistoryRead> {
+    pub(crate) fn poll_history_read(
+        &mut self,
+        view: &(impl History + Clone + Send + Sync + 'static),
+    ) -> Option<HistoryRead> {
         let queued = &self.read_queue.streams;
-        if queued.is_empty() || self.read_queue.running.is_some() {
+        if queued.is_empty() || self.read_queue.running.is_some() || self.read_queue.has_slices() {
             return None;
         }
         let watchers_each = WATCHERS_MAX.div_ceil(queued.len());
         let watchers_of = |id| Vec::from_iter(self.store_readers(id).take(watchers_each));
         let plan = Plan {
-            view: view.clone(),
+            view: Box::new(view.clone()),
             cache: self.history_cache.clone(),
             budget: self.throttle.full_budget(),
             streams: queued.iter().take(WATCHERS_MAX).map(|&id| (id, watchers_of(id))).collect(),
@@ -81,32 +95,41 @@ impl Hub {
         Some(self.read_queue.running.insert(HistoryRead(Arc::new(plan))).clone())
     }
 
-    /// Makes the running read count for nothing. Its streams stay queued for the next one.
+    /// Makes the last read count for nothing. Its streams stay queued for the next one.
     pub(crate) fn outdate_history_read(&mut self) {
         self.read_queue.is_outdated = self.read_queue.running.is_some();
+        self.read_queue.unsent.clear();
+        self.read_queue.streams_served = 0;
     }
 
-    /// Ends the running read, and sends its slices.
-    pub(crate) fn handle_history_read(
-        &mut self,
-        slices: HistorySlices,
-        compacted: Revision,
-    ) -> Result<(), StorageFault> {
-        let Some(read) = self.read_queue.running.take() else { return Ok(()) };
+    /// Ends the running read, and keeps its slices for the next steps.
+    pub(crate) fn handle_history_read(&mut self, slices: HistorySlices) {
+        let Some(read) = self.read_queue.running.take() else { return };
         if core::mem::take(&mut self.read_queue.is_outdated) {
-            return Ok(());
+            return;
         }
         let Outcome { cache, streams_served, turns } =
             slices.0.map_or_else(|| read.0.read(), |outcome| *outcome);
-        self.history_cache = cache;
-        let result = turns.into_iter().try_for_each(|turn| self.send_turn(turn, compacted));
-        for _ in 0..streams_served {
-            self.release_first_stream();
+        if self.behind > 0 {
+            self.history_cache = cache;
         }
-        if self.behind == 0 {
-            self.history_cache.clear();
-        }
-        result
+        self.read_queue.unsent = turns.into();
+        self.read_queue.streams_served = streams_served;
+        self.release_served_streams();
+    }
+
+    /// Sends the next slice of the last read, if there is one; returns the records it cost.
+    pub(super) fn send_read_slice(
+        &mut self,
+        compacted: Revision,
+    ) -> Result<Option<usize>, StorageFault> {
+        let Some(turn) = self.read_queue.unsent.pop_front() else { return Ok(None) };
+        let stream = turn.stream;
+        let records = turn.read.as_ref().map_or(1, |slice| slice.records);
+        let sent = self.send_turn(turn, compacted);
+        self.answer_progress(stream);
+        self.release_served_streams();
+        sent.map(|()| Some(records))
     }
 
     fn send_turn(&mut self, turn: Turn, compacted: Revision) -> Result<(), StorageFault> {
@@ -129,11 +152,17 @@ impl Hub {
         stream.behind.remove(&turn.number)
     }
 
-    fn release_first_stream(&mut self) {
-        let Some(id) = self.read_queue.streams.pop_front() else { return };
-        let Some(stream) = self.streams.get_mut(&id) else { return };
-        stream.is_running = false;
-        self.answer_progress(id);
-        self.list_running(id);
+    /// Lets the streams of the last read go on together, so that they share the next read, too.
+    fn release_served_streams(&mut self) {
+        if self.read_queue.has_slices() {
+            return;
+        }
+        for _ in 0..core::mem::take(&mut self.read_queue.streams_served) {
+            let Some(id) = self.read_queue.streams.pop_front() else { return };
+            let Some(stream) = self.streams.get_mut(&id) else { continue };
+            stream.is_running = false;
+            self.answer_progress(id);
+            self.list_running(id);
+        }
     }
 }

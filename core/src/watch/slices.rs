@@ -45,7 +45,7 @@ impl Cursor {
 }
 
 /// The events of consecutive revisions for one watcher.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) struct Slice {
     pub(super) events: Vec<Event>,
     /// The first revision not read.
@@ -57,7 +57,7 @@ pub(super) struct Slice {
 }
 
 /// Why a slice could not be read.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) enum SliceError {
     Compacted,
     Fault(StorageFault),

@@ -15,7 +15,9 @@ use quorate_proto::etcdserverpb::{
 };
 
 /// The time from one turn of a busy member to the next.
-const TURN: Duration = Duration::from_millis(2);
+const TURN: Duration = Duration::from_millis(4);
+/// The member also wakes so often in a turn, as its timer for catching up makes it do.
+const STEPS_IN_TURN: u32 = 8;
 
 struct Member {
     cluster: Cluster,
@@ -88,11 +90,13 @@ impl Member {
 
     /// Lets a turn pass, in which the shell ends its read.
     fn turn(&mut self) {
-        self.shell().now += TURN;
         if let Some(read) = self.read.take() {
             self.handle(read.run());
         }
-        self.settle();
+        for _ in 0..STEPS_IN_TURN {
+            self.shell().now += TURN / STEPS_IN_TURN;
+            self.settle();
+        }
     }
 
     fn counts(&self) -> Vec<usize> {
@@ -140,6 +144,20 @@ fn late_watchers_share_reads_and_catch_up_in_as_much_time_as_they_have_lost() {
         });
         assert!(reads[0] > 1 && reads[0] == reads[1], "{reads:?}");
     }
+}
+
+#[test]
+fn call_waits_for_one_slice_of_a_read_at_most() {
+    let mut member = Member::new(1);
+    member.put(10, 10);
+    (0..3).for_each(|_| _ = member.watch_all());
+    member.turn();
+    let read = member.read.take().unwrap();
+    member.handle(read.run());
+    member.put(1, 10);
+    assert_eq!(member.counts(), [11, 0, 0]);
+    (0..3).for_each(|_| member.turn());
+    member.assert_all_seen();
 }
 
 #[test]

@@ -426,8 +426,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Node { config, boot, .. } = &mut self.nodes[node];
         config.rules_known = rules_known(&self.setup, node, config, *boot);
         config.knows_limits = knows_limits(&self.setup, node, config, *boot, now);
-        // A release without limits is also older than the expiry of proposals.
-        config.expires_proposals = config.knows_limits && self.setup.contains(&Setup::Shipped {});
+        // A release without limits is also older than these two settings.
+        let is_newest = config.knows_limits && self.setup.contains(&Setup::Shipped {});
+        config.expires_proposals = is_newest;
+        config.reads_history_apart = is_newest;
         // With `--join`, all founders run already.
         let is_first = config.bootstrap.first().is_some_and(|first| first.id == config.member);
         config.stands_first = match self.join {

@@ -117,7 +117,6 @@ fn base_config(plan: &Plan, setup: &[Setup], number: usize) -> Config {
         fault_profile.catchup_entries.checked_sub(1).unwrap_or(shape.catchup_entries);
     let is_shipped = setup.contains(&Setup::Shipped {});
     let mut config = if is_shipped { Config::shipped() } else { Config::default() };
-    config.reads_history_apart = is_shipped;
     config.bootstrap = first_members(plan, setup);
     config.member = config.bootstrap.get(number).map_or(MemberId(0), |own| own.id);
     config.cluster = ClusterId(id_base(setup) + 0xc1);

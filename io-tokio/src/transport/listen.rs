@@ -416,6 +416,19 @@ enum Interruption {
     TooManyPings,
 }
 
+async fn until_interrupted(
+    stop: &mut watch::Receiver<bool>,
+    reconnect: &Reconnect,
+    activity: &ConnectionActivity,
+) -> Interruption {
+    tokio::select! {
+        biased;
+        _ = stop.wait_for(|is_over| *is_over) => Interruption::Shutdown,
+        () = reconnect.until_due() => Interruption::Shutdown,
+        () = activity.enough() => Interruption::TooManyPings,
+    }
+}
+
 async fn serve_http2(
     io: FilteredIo<BoxedIo>,
     other_side: RemoteEnd,
@@ -452,14 +465,7 @@ async fn serve_http2(
     let stopped = stop.clone();
     let serving = async {
         let mut connection = pin!(connection);
-        let interruption = pin!(async {
-            tokio::select! {
-                biased;
-                _ = stop.wait_for(|is_over| *is_over) => Interruption::Shutdown,
-                () = reconnect.until_due() => Interruption::Shutdown,
-                () = activity.enough() => Interruption::TooManyPings,
-            }
-        });
+        let interruption = pin!(until_interrupted(&mut stop, &reconnect, &activity));
         match select(WhenWoken::new(interruption), connection.as_mut()).await {
             Either::Left((Interruption::Shutdown, open)) => open.graceful_shutdown(),
             Either::Left((Interruption::TooManyPings, _)) => return None,
