@@ -15,7 +15,7 @@ use quorate_proto::etcdserverpb::{
 };
 
 /// The time from one turn of a busy member to the next.
-const TURN: Duration = Duration::from_millis(4);
+const TURN: Duration = Duration::from_millis(2);
 /// The member also wakes so often in a turn, as its timer for catching up makes it do.
 const STEPS_IN_TURN: u32 = 8;
 
@@ -94,7 +94,9 @@ impl Member {
             self.handle(read.run());
         }
         for _ in 0..STEPS_IN_TURN {
-            self.shell().now += TURN / STEPS_IN_TURN;
+            let shell = self.shell();
+            shell.now += TURN / STEPS_IN_TURN;
+            shell.state.handle_timeout(shell.now);
             self.settle();
         }
     }
