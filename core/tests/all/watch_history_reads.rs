@@ -14,10 +14,10 @@ use quorate_proto::etcdserverpb::{
     PutRequest, WatchCancelRequest, WatchCreateRequest, WatchRequest,
 };
 
-/// The time from one turn of a busy member to the next.
-const TURN: Duration = Duration::from_millis(2);
+/// The time in which a busy member begins a read, or sends its slices.
+const TURN: Duration = Duration::from_millis(4);
 /// The member also wakes so often in a turn, as its timer for catching up makes it do.
-const STEPS_IN_TURN: u32 = 8;
+const STEPS_IN_TURN: u32 = 16;
 
 struct Member {
     cluster: Cluster,
@@ -130,9 +130,9 @@ fn writes_and_other_watchers_go_on_while_a_read_runs() {
 
 #[test]
 fn late_watchers_share_reads_and_catch_up_in_as_much_time_as_they_have_lost() {
-    const LOST_TURNS: usize = 30;
+    const LOST_TURNS: usize = 15;
     // Few large values, and many small ones.
-    for (puts, value_bytes) in [(4, 10_000), (100, 10)] {
+    for (puts, value_bytes) in [(8, 10_000), (200, 10)] {
         let reads = [1, 3].map(|watchers| {
             let mut member = Member::new(1);
             member.put(LOST_TURNS * puts, value_bytes);
