@@ -260,7 +260,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     fn begin_history_read(&mut self, node: usize, read: HistoryRead) {
         let usual_end = self.now() + MILLISECOND / 10;
-        // Its thread has a low priority.
+        // Its thread may wait for a processor, or for the disk.
         let at = self.orders[node].delay(usual_end, 20 * MILLISECOND);
         self.note_step(node, Part::State, at);
         self.queue.push(at, Class::Disk, Event::HistoryRead(node, self.nodes[node].boot, read));

@@ -13,8 +13,8 @@ use super::messages::ToState;
 use crate::background;
 
 const NAME: &str = "history";
-/// On a busy machine, writes come first, but late watchers must still outrun them.
-const NICENESS: i32 = 3;
+/// With a lower priority, late watchers on a busy machine would never overtake the writes.
+const NICENESS: i32 = 0;
 
 pub(super) struct HistoryReader {
     state: Sender<ToState>,
