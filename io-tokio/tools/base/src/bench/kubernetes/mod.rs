@@ -72,9 +72,14 @@ impl Shape {
         self.nodes + self.pods()
     }
 
-    fn objects_of(self, node: u64) -> impl Iterator<Item = u64> {
-        let first_pod = self.nodes + node * self.pods_per_node;
-        [node].into_iter().chain(first_pod..first_pod + self.pods_per_node)
+    /// The objects that one transaction creates. There are as many batches as nodes.
+    ///
+    /// The leases come last, because a real store has them among its newest records. Between the
+    /// pods, each lease's first previous value would cost the server a block from the disk.
+    fn batch(self, number: u64) -> impl Iterator<Item = u64> {
+        let size = self.pods_per_node + 1;
+        let first = self.nodes + number * size;
+        (first..first + size).map(move |object| object % self.objects())
     }
 
     fn key(self, object: u64) -> Bytes {
@@ -228,5 +233,17 @@ impl ControlPlane {
 
     fn stamp_of(&self, value: &[u8]) -> Option<Instant> {
         self.origin.checked_add(Duration::from_micros(u64::from_le_bytes(*value.last_chunk()?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_create_each_pod_and_then_each_lease() {
+        let shape = Shape { nodes: 3, pods_per_node: 1, compact_interval: Duration::MAX };
+        let batches = [0, 1, 2].map(|number| Vec::from_iter(shape.batch(number)));
+        assert_eq!(batches, [[3, 4], [5, 0], [1, 2]]);
     }
 }

@@ -14,7 +14,7 @@ use crate::bench::{Load, RunLimits, Target};
 use crate::command_line::Failure;
 
 const DURATION_DEFAULT: Duration = Duration::from_secs(60);
-/// A node's objects are created in one transaction, which servers limit.
+/// One transaction creates as many objects as a node has, and servers limit its size.
 const PODS_PER_NODE_MAX: u64 = 50;
 const NODES_MAX: u64 = 1_000_000;
 /// There are enough clients for the writes of this fraction (1/5) of a second, so that a slow

@@ -23,27 +23,27 @@ const POD_LIFE: u64 = 5;
 /// Changes of pods between a deletion and the creation that makes up for it.
 const POD_ABSENCE: u64 = 20 * POD_LIFE + 1;
 
-/// Creates the objects that are missing, a node's in each turn.
+/// Creates the objects that are missing, one batch in each turn.
 pub(super) struct Founder {
     pub(super) connection: Connection,
     pub(super) plane: Arc<ControlPlane>,
 }
 
 impl Work for Founder {
-    async fn step(&mut self, node: u64) -> Step {
-        (WRITES, self.create(node).await)
+    async fn step(&mut self, batch: u64) -> Step {
+        (WRITES, self.create(batch).await)
     }
 }
 
 impl Founder {
-    async fn create(&self, node: u64) -> Result<(), Status> {
+    async fn create(&self, batch: u64) -> Result<(), Status> {
         let ControlPlane { shape, acknowledged, .. } = &*self.plane;
         let is_missing = |object: &u64| {
             let known =
                 acknowledged.take(*object).inspect(|known| acknowledged.put(*object, *known));
             known == Some(Known::certain(0))
         };
-        let missing: Vec<u64> = shape.objects_of(node).filter(is_missing).collect();
+        let missing: Vec<u64> = shape.batch(batch).filter(is_missing).collect();
         if missing.is_empty() {
             return Ok(());
         }
