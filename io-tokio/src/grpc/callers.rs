@@ -33,7 +33,7 @@ const LOOKED_AT_BYTES_MAX: usize = 16 << 10;
 /// The time in which a connection notices an end that has arrived with the request.
 const END_NOTICED_WITHIN: Duration = Duration::from_millis(10);
 
-fn library_of(headers: &HeaderMap) -> Library {
+pub(super) fn library_of(headers: &HeaderMap) -> Library {
     match library_in_agent(headers) {
         Some(Library::Go) if headers.contains_key(&CLIENT_API_VERSION) => Library::Go,
         _ if headers.contains_key(&REPEATS) => Library::Repeating,

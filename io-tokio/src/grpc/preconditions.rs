@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::HeaderName;
 use quorate_core::error::Refusal;
 use quorate_core::member::{Call, Facts};
-use quorate_core::redirects::LeaderNeed;
+use quorate_core::redirects::{LeaderNeed, Library};
 use tonic::Status;
 
 use super::ServiceContext;
@@ -88,10 +88,15 @@ pub(super) fn leader_need<B>(request: &http::Request<B>) -> LeaderNeed {
 }
 
 /// Resolves when the member has been without a leader for several checks.
-pub(super) async fn leader_lost(context: ServiceContext, need: LeaderNeed) -> Status {
+pub(super) async fn leader_lost(
+    context: ServiceContext,
+    need: LeaderNeed,
+    library: Library,
+) -> Status {
+    let (interval, checks_max) = need.checks(library, context.limits.election_timeout);
     let mut checks = 0;
-    while checks < need.checks_max() {
-        tokio::time::sleep(context.limits.election_timeout).await;
+    while checks < checks_max {
+        tokio::time::sleep(interval).await;
         let is_led = context.core.with_facts(|facts| need.is_met(facts));
         checks = if is_led { 0 } else { checks + 1 };
     }

@@ -38,7 +38,7 @@ use tower::service_fn;
 use tower_service::Service;
 
 use super::backup::BackupService;
-use super::callers::Caller;
+use super::callers::{Caller, library_of};
 use super::gateways::{FollowedStream, Gateways};
 use super::partial_messages::{Arrival, Arriving};
 use super::preconditions::{Preconditions, leader_lost, leader_need, requires_leader};
@@ -269,8 +269,10 @@ impl Services {
         let caller = Caller::of(core, &request);
         caller.inspect(|caller| caller.annotate(core, &mut request));
         let _stream = caller.and_then(|it| inner.gateways.follow(it, request.extensions_mut()));
-        let ending = wants_leader
-            .then(|| Box::pin(leader_lost(inner.context.clone(), leader_need(&request))) as Ending);
+        let ending = wants_leader.then(|| {
+            let library = library_of(request.headers());
+            Box::pin(leader_lost(inner.context.clone(), leader_need(&request), library)) as Ending
+        });
         let name = method.map(|method| METHODS[method].name).filter(|it| !has_own_visit(it));
         let visit =
             name.map(|it| inner.context.arrive(it, request.headers(), request.extensions()));
