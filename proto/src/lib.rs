@@ -37,39 +37,48 @@ macro_rules! package {
 
 package!(
     /// Users, roles, permissions.
-    authpb, "authpb"
+    authpb,
+    "authpb"
 );
 package!(
     /// The client API and the envelope of a log entry.
-    etcdserverpb, "etcdserverpb"
+    etcdserverpb,
+    "etcdserverpb"
 );
 package!(
     /// Leases at rest.
-    leasepb, "leasepb"
+    leasepb,
+    "leasepb"
 );
 package!(
     /// Membership in the log.
-    membershippb, "membershippb"
+    membershippb,
+    "membershippb"
 );
 package!(
     /// Keys, values, events.
-    mvccpb, "mvccpb"
+    mvccpb,
+    "mvccpb"
 );
 package!(
     /// Consensus messages and entries.
-    raftpb, "raftpb"
+    raftpb,
+    "raftpb"
 );
 package!(
     /// The election service.
-    v3electionpb, "v3electionpb"
+    v3electionpb,
+    "v3electionpb"
 );
 package!(
     /// The lock service.
-    v3lockpb, "v3lockpb"
+    v3lockpb,
+    "v3lockpb"
 );
 package!(
     /// Records of the log's files.
-    walpb, "walpb"
+    walpb,
+    "walpb"
 );
 
 /// `grpc.health.v1`.
@@ -79,14 +88,16 @@ pub mod health {
 
 package!(
     /// Between members of one cluster.
-    quoratepeer, "quoratepeer"
+    quoratepeer,
+    "quoratepeer"
 );
 pub use quoratepeer as peer;
 
 #[cfg(feature = "internal")]
 package!(
     /// Sizes by prefix, the load of clients, and limits.
-    usage, "quorateusage"
+    usage,
+    "quorateusage"
 );
 
 /// A `FileDescriptorSet` of everything here, for whoever looks at messages by name.

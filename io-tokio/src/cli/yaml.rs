@@ -73,8 +73,8 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Value, String> {
     let mut reader = Reader { events: Parser::new_from_str(&text), anchors: HashMap::new() };
     loop {
         match reader.next()? {
-            Event::StreamStart | Event::DocumentStart(..) => {}
-            Event::StreamEnd => return Ok(Value::Plain(String::new())),
+            Event::StreamStart { .. } | Event::DocumentStart { .. } => {}
+            Event::StreamEnd { .. } => return Ok(Value::Plain(String::new())),
             event => {
                 let value = reader.value(event)?;
                 // Reports what cannot follow the value.
@@ -93,8 +93,8 @@ pub(super) fn written_entries(bytes: &[u8]) -> Vec<(String, Value)> {
     let mut entries = Vec::new();
     loop {
         match reader.next() {
-            Ok(Event::MappingStart(..)) => {}
-            Ok(Event::StreamEnd) | Err(_) => return entries,
+            Ok(Event::MappingStart { .. }) => {}
+            Ok(Event::StreamEnd { .. }) | Err(_) => return entries,
             Ok(_) => continue,
         }
         loop {
@@ -121,20 +121,20 @@ impl<'a> Reader<'a> {
         match self.events.next_event() {
             Some(Ok((event, _))) => Ok(event),
             Some(Err(error)) => Err(error.to_string()),
-            None => Ok(Event::StreamEnd),
+            None => Ok(Event::stream_end()),
         }
     }
 
     /// Reads the value that begins with `event`.
     fn value(&mut self, event: Event<'a>) -> Result<Value, String> {
         let (value, anchor) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                (scalar(text.into_owned(), style, tag.as_deref())?, anchor)
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
+                (scalar(value.into_owned(), style, tag.as_deref())?, anchor_id)
             }
-            Event::SequenceStart(_, anchor, _) => (self.list()?, anchor),
-            Event::MappingStart(_, anchor, _) => (self.map()?, anchor),
-            Event::Alias(anchor) => {
-                let value = self.anchors.get(&anchor).cloned();
+            Event::SequenceStart { anchor_id, .. } => (self.list()?, anchor_id),
+            Event::MappingStart { anchor_id, .. } => (self.map()?, anchor_id),
+            Event::Alias { anchor_id, .. } => {
+                let value = self.anchors.get(&anchor_id).cloned();
                 return value.ok_or_else(|| "an alias stands inside its own anchor".to_owned());
             }
             _ => return Err("it ends too early".to_owned()),
@@ -150,7 +150,7 @@ impl<'a> Reader<'a> {
         let mut values = Vec::new();
         loop {
             match self.next()? {
-                Event::SequenceEnd => return Ok(Value::List(Rc::new(values))),
+                Event::SequenceEnd { .. } => return Ok(Value::List(Rc::new(values))),
                 event => values.push(self.value(event)?),
             }
         }
@@ -159,7 +159,7 @@ impl<'a> Reader<'a> {
     /// Reads the next key of a map with its value; `None` at the map's end.
     fn entry(&mut self) -> Result<Option<(Value, Value)>, String> {
         let key = match self.next()? {
-            Event::MappingEnd => return Ok(None),
+            Event::MappingEnd { .. } => return Ok(None),
             event => self.value(event)?,
         };
         let event = self.next()?;
@@ -199,7 +199,7 @@ fn merge(map: &mut Map, value: &Value) -> Result<(), String> {
 /// Makes a value from text. A tag such as `!!str` replaces the quotes or their absence.
 fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
     let is_plain = match tag.map(|tag| (tag.core_suffix(), tag)) {
-        None => style == ScalarStyle::Plain,
+        None => matches!(style, ScalarStyle::Plain { .. }),
         Some((Some("int" | "float" | "bool" | "null"), _)) => true,
         Some((None, tag)) if tag.to_string().ends_with("binary") => {
             return Err("!!binary is not supported; write the value as text".to_owned());

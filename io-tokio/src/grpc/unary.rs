@@ -28,6 +28,7 @@ static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
 /// Returns the message of a call if it is complete in the first frame, uncompressed and not too
 /// large; else the call as it was.
+#[expect(clippy::result_large_err, reason = "a box would cost such a call an allocation")]
 pub(super) async fn message<B>(
     request: Request<B>,
     bytes_max: usize,

@@ -152,7 +152,7 @@ impl Collector for Timings {
         for (kind, pair) in kinds.iter().zip(self.each.iter()) {
             for (success, timing) in ["false", "true"].into_iter().zip(pair) {
                 if timing.count() > 0 {
-                    let own = Some((label, *kind)).filter(|_| !label.is_empty());
+                    let own = (!label.is_empty()).then_some((label, *kind));
                     let mut labels: Vec<(&str, &str)> =
                         constant.into_iter().chain(own).chain([("success", success)]).collect();
                     labels.sort_unstable();

@@ -3,3 +3,4 @@
 pub mod faulty_fs;
 pub mod pairs;
 pub mod pki;
+pub mod tls;

@@ -15,12 +15,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_benches::DiskFloor;
+use quorate_test_support::tls::{client_builder, server_builder};
 use quorate_tools::bench::members::write_certificates;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{
-    ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned,
-};
+use tokio_rustls::rustls::{ClientConnection, RootCertStore, ServerConnection, StreamOwned};
 
 use crate::Outcome;
 
@@ -103,10 +102,10 @@ fn receive(from: &mut impl Read) -> std::io::Result<Vec<u8>> {
 fn connect(dir: &Path) -> Outcome<(Caller, Callee)> {
     let (files, mut roots) = (write_certificates(dir)?, RootCertStore::empty());
     roots.add(CertificateDer::from_pem_file(files.cacert)?)?;
-    let client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let client = client_builder().with_root_certificates(roots).with_no_client_auth();
     let (cert, key) =
         (CertificateDer::from_pem_file(files.cert)?, PrivateKeyDer::from_pem_file(files.key)?);
-    let server = ServerConfig::builder().with_no_client_auth().with_single_cert(vec![cert], key)?;
+    let server = server_builder().with_no_client_auth().with_single_cert(vec![cert], key)?;
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let (near, (far, from)) = (TcpStream::connect(listener.local_addr()?)?, listener.accept()?);
     near.set_nodelay(true).and(far.set_nodelay(true))?;

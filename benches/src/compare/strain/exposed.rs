@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::{PutRequest, StatusRequest};
+use quorate_test_support::tls::client_builder;
 use quorate_tools::bench::Target;
 use quorate_tools::bench::work::Unread;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore};
+use tokio_rustls::rustls::{ClientConnection, RootCertStore};
 
 use super::{Effect, SETTLING, measure};
 use crate::Outcome;
@@ -145,7 +146,7 @@ impl Attack {
 
 /// The first message of a TLS client. Repeating it costs the client no computation.
 fn client_hello() -> Outcome<Vec<u8>> {
-    let config = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
+    let config = client_builder().with_root_certificates(RootCertStore::empty());
     let (config, mut hello) = (Arc::new(config.with_no_client_auth()), Vec::new());
     ClientConnection::new(config, "localhost".try_into()?)?.write_tls(&mut hello)?;
     Ok(hello)

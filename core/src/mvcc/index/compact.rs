@@ -91,8 +91,7 @@ impl Node {
                 }
             }
             Self::Branch(branch) => {
-                for place in start..=end {
-                    let child = &branch.children[place];
+                for (place, child) in branch.children.iter().enumerate().take(end + 1).skip(start) {
                     if child.summary.is_worn {
                         child.node.search(bounds.inside(place, (start, end)), search)?;
                     }

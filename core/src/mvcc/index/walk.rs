@@ -129,8 +129,7 @@ impl Node {
         match self {
             Self::Leaf(leaf) => visit(Live { leaf, places: (start, end), main })?,
             Self::Branch(branch) => {
-                for place in start..=end {
-                    let child = &branch.children[place];
+                for (place, child) in branch.children.iter().enumerate().take(end + 1).skip(start) {
                     if child.summary.live == 0 && child.summary.newest <= main {
                         continue;
                     }

@@ -187,15 +187,15 @@ fn new_and_restored_clusters_begin_with_both_programs() {
     let cases = [(2, true), (2, false), (1, false)];
     for (etcds, is_restored) in cases.into_iter().take(if is_quick() { 1 } else { cases.len() }) {
         let (mut cluster, file) = cluster_to_restore();
-        for number in 0..3 {
+        for (number, member) in cluster.members.iter_mut().enumerate() {
             let (utl, server) = match number < etcds {
                 true => (&etcdutl, etcd.clone()),
                 false => (&Tool::ours(), program()),
             };
             if is_restored {
-                utl.restore(&file, &cluster.members[number], &[]);
+                utl.restore(&file, member, &[]);
             }
-            cluster.members[number].program = server;
+            member.program = server;
         }
         cluster.members.iter_mut().rev().for_each(Member::spawn);
         cluster.members.iter_mut().for_each(Member::wait_until_ready);

@@ -116,13 +116,13 @@ fn next_member_is_used_when_one_is_down() {
     assert_eq!(ctl.run(&["put", "w", "first"]), "OK\n");
     let watch = ctl.follow(&["watch", "w", "--rev=2"]);
     assert_eq!(watch.next_lines(3), ["PUT", "w", "first"]);
-    for number in 0..3 {
-        cluster.members[number].kill();
+    for (number, member) in cluster.members.iter_mut().enumerate() {
+        member.kill();
         let value = number.to_string();
         wait_for("another member", || ctl.output(&["put", "w", &value]).status.success());
         // The put may have been repeated.
         while watch.next_lines(3)[2] != value {}
-        cluster.members[number].start();
+        member.start();
     }
 }
 

@@ -183,8 +183,8 @@ fn replay_after_kills_snapshots_and_expired_leases(hashes_values: bool) {
     agreed_state(&cluster, leader);
     kill_when_recorded(&mut cluster);
 
-    for member in 0..3 {
-        let folder = folder(&cluster.members[member]);
+    for (member, process) in cluster.members.iter().enumerate() {
+        let folder = folder(process);
         assert_eq!(contains(&folder, SECRET), !hashes_values);
         let CheckedRecording { segments, entries, failure, draw } = replay_folder(&folder);
         assert_eq!(failure, None);

@@ -26,21 +26,20 @@ pub(super) fn parse(page: &[u8], visit: Visit<'_>) -> Result<Option<String>, &'s
             Event::Start(tag) => {
                 let mut text = || -> Result<String, &'static str> {
                     let raw = reader.read_text(tag.name()).map_err(|_| NO_LIST)?;
-                    let raw = String::from_utf8_lossy(&raw);
                     Ok(unescape(&raw).map_or_else(|_| raw.to_string(), String::from))
                 };
                 match tag.local_name().as_ref() {
-                    b"Key" | b"Prefix" => key = text()?,
-                    b"Size" => bytes = text()?.trim().parse().map_err(|_| NO_LIST)?,
-                    b"LastModified" => stored_ms = parse_ms(text()?.trim()).ok_or(NO_LIST)?,
-                    b"NextContinuationToken" => token = Some(text()?).filter(|it| !it.is_empty()),
-                    b"IsTruncated" => is_truncated = text()?.trim() == "true",
+                    "Key" | "Prefix" => key = text()?,
+                    "Size" => bytes = text()?.trim().parse().map_err(|_| NO_LIST)?,
+                    "LastModified" => stored_ms = parse_ms(text()?.trim()).ok_or(NO_LIST)?,
+                    "NextContinuationToken" => token = Some(text()?).filter(|it| !it.is_empty()),
+                    "IsTruncated" => is_truncated = text()?.trim() == "true",
                     _ => {}
                 }
             }
             Event::End(tag) => match tag.local_name().as_ref() {
-                b"Contents" | b"CommonPrefixes" => visit(&key, bytes, stored_ms),
-                b"ListBucketResult" | b"ListObjectsV2Response" => break,
+                "Contents" | "CommonPrefixes" => visit(&key, bytes, stored_ms),
+                "ListBucketResult" | "ListObjectsV2Response" => break,
                 _ => {}
             },
             Event::Eof => return Err(NO_LIST),

@@ -20,7 +20,7 @@
 //! After a failed sync, pages in the system's cache look written, but are not on the disk. So the
 //! newest journal is written again, unless the previous process ended with a successful sync.
 //!
-//! See fjall 3.1.13 `src/journal/`, which the manifest pins.
+//! See fjall 3.1.14 `src/journal/`, which the manifest pins.
 
 use std::fs::File;
 use std::io;

@@ -4,7 +4,7 @@
 //! that journal. If this write was a removal, a merge drops it together with the row. A table that
 //! is seldom written, like that of leases, then keeps this journal and all later ones for ever.
 //!
-//! See fjall 3.1.13 `src/journal/manager.rs`
+//! See fjall 3.1.14 `src/journal/manager.rs`
 
 use fjall::AbstractTree as _;
 use quorate_core::error::StorageFault;

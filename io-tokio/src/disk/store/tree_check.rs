@@ -9,7 +9,7 @@
 //! fjall verifies blocks of tables when it reads them. But it never verifies the version file, so a
 //! stale `current` would bring back an older tree. Its errors do not name the damaged file either.
 //!
-//! See lsm-tree 3.1.10 `src/version/`, which comes with the pinned fjall.
+//! See lsm-tree 3.1.14 `src/version/`, which comes with the pinned fjall.
 
 use std::fs::File;
 use std::io::{self, Read as _};

@@ -5,10 +5,10 @@ use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow,
-    WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
+    INodeNo, KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
+    SecurityContext, SetAttr, WriteFlags,
 };
 
 use super::content::{Bytes, Edit, Held, Names, PAGE_BYTES};
@@ -98,9 +98,9 @@ impl Server {
         attributes(ino.0, state.disk.node(ino.0)?)
     }
 
-    fn find_room(&self, ino: INodeNo, until: u64, mode: i32) -> Outcome<()> {
+    fn find_room(&self, ino: INodeNo, until: u64, mode: FallocateFlags) -> Outcome<()> {
         let mut state = self.enter(FileOperation::Change)?;
-        if mode != 0 {
+        if !mode.is_empty() {
             return Err(Errno::ENOSYS);
         }
         if state.faults.is_full && !state.disk.has_room(ino.0, until) {
@@ -159,8 +159,8 @@ fn attributes(number: u64, node: &Node) -> Outcome<FileAttr> {
     })
 }
 
-fn permissions(mode: u32, umask: u32) -> u16 {
-    u16::try_from(mode & !umask & 0o7777).unwrap_or(0o600)
+fn permissions(mode: Mode, umask: Mode) -> u16 {
+    mode.difference(umask).bits()
 }
 
 fn tell(outcome: Outcome<()>, reply: ReplyEmpty) {
@@ -200,21 +200,12 @@ impl Filesystem for Server {
         &self,
         _req: &Request,
         ino: INodeNo,
-        _mode: Option<u32>,
-        _uid: Option<u32>,
-        _gid: Option<u32>,
-        size: Option<u64>,
-        _atime: Option<TimeOrNow>,
-        _mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        changes: SetAttr,
         _fh: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
+        _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
-        match self.resize(ino, size) {
+        match self.resize(ino, changes.size) {
             Ok(attributes) => reply.attr(&NOT_KEPT, &attributes),
             Err(error) => reply.error(error),
         }
@@ -225,8 +216,10 @@ impl Filesystem for Server {
         _req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
+        _owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let kind = Kind::Folder(Held::<Names>::default());
@@ -238,9 +231,12 @@ impl Filesystem for Server {
         _req: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        _flags: i32,
+        mode: Mode,
+        umask: Mode,
+        _flags: OpenFlags,
+        _kill_suid_gid: bool,
+        _owner: Owner,
+        _labels: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let kind = Kind::File(Held::<Bytes>::default(), 0);
@@ -270,6 +266,7 @@ impl Filesystem for Server {
         newparent: INodeNo,
         newname: &OsStr,
         _flags: RenameFlags,
+        _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if parent != newparent {
@@ -279,7 +276,7 @@ impl Filesystem for Server {
         tell(outcome.and_then(|mut state| state.disk.rename(parent.0, name, newname)), reply);
     }
 
-    fn open(&self, _req: &Request, _ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _req: &Request, _ino: INodeNo, _flags: OpenFlags, _: bool, reply: ReplyOpen) {
         reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO);
     }
 
@@ -361,7 +358,7 @@ impl Filesystem for Server {
         _fh: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         tell(self.find_room(ino, offset + length, mode), reply);

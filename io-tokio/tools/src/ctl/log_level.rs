@@ -35,7 +35,7 @@ pub(super) async fn run(mut args: Arguments, session: &Session) -> Result<(), Fa
             Ok(level) if is_json => found.push(json!({ "endpoint": endpoint, "level": level })),
             Ok(level) => print(format!("{name}: {}{until}\n", word(level)).as_bytes())?,
             Err(failure) => {
-                Failure::new(format!("{name}: {}", failure.text)).end();
+                Failure::new(format!("{name}: {}", failure.text)).print();
                 result = Err(Failure::already_reported());
             }
         }

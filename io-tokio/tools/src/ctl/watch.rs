@@ -252,7 +252,7 @@ async fn take(
             running.push(progress.clone());
             tokio::task::spawn_local(async move {
                 if let Err(failure) = watching.follow(wanted, progress).await {
-                    failure.end();
+                    failure.print();
                     std::process::exit(i32::from(failure.code));
                 }
             });

@@ -204,11 +204,9 @@ impl<'a> Visit<'a> for Finder {
         visit::visit_stmt(self, statement);
     }
 
-    fn visit_arm(&mut self, arm: &'a syn::Arm) {
-        if let Some((_, guard)) = &arm.guard {
-            self.force(guard, &[true, false]);
-        }
-        visit::visit_arm(self, arm);
+    fn visit_pat_guard(&mut self, pattern: &'a syn::PatGuard) {
+        self.force(&pattern.guard, &[true, false]);
+        visit::visit_pat_guard(self, pattern);
     }
 
     fn visit_expr(&mut self, node: &'a Expr) {

@@ -6,6 +6,7 @@ use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex};
 
+use quorate_test_support::tls::server_builder;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
@@ -72,7 +73,7 @@ impl MockS3 {
     pub(super) fn end_tunnels_with(&self, issued: &Issued) {
         let chain = vec![CertificateDer::from_pem_file(&issued.cert).unwrap()];
         let key = PrivateKeyDer::from_pem_file(&issued.key).unwrap();
-        let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
+        let tls = server_builder().with_no_client_auth().with_single_cert(chain, key);
         self.state.lock().unwrap().tls = Some(Arc::new(tls.unwrap()));
     }
 

@@ -70,14 +70,14 @@ impl Hosts {
         let members = (0..founders).collect();
         let apis = ports.iter().cloned().map(Api::new).collect();
         let mut hosts = Self { clients: None, cluster, members, apis, etcd: etcd.into(), pki };
-        for host in 0..founders {
+        for (host, program) in founding.programs.into_iter().enumerate().take(founders) {
             hosts.list_members(host, "new");
-            hosts.start(host, founding.programs[host]);
+            hosts.start(host, program);
         }
         hosts.wait_until_all_serve();
         let load = Load::pinned(&ports, PAUSE);
-        for host in founders..MEMBERS {
-            hosts.join(host, founding.programs[host]);
+        for (host, program) in founding.programs.into_iter().enumerate().skip(founders) {
+            hosts.join(host, program);
         }
         hosts.clients = Some((load, Watchers::start(&ports, MEMBERS)));
         hosts

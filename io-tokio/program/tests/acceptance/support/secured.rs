@@ -7,6 +7,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
+use quorate_test_support::tls::client_builder;
 use tempfile::TempDir;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
@@ -183,7 +184,7 @@ pub(crate) fn client_config(authority: &Path, shown: &Issued) -> ClientConfig {
     }
     let cert = CertificateDer::from_pem_file(&shown.cert).expect("a certificate");
     let key = PrivateKeyDer::from_pem_file(&shown.key).expect("a key");
-    let config = ClientConfig::builder().with_root_certificates(roots);
+    let config = client_builder().with_root_certificates(roots);
     config.with_client_auth_cert(vec![cert], key).expect("a pair")
 }
 

@@ -6,8 +6,9 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_test_support::tls::client_builder;
 use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls::{ClientConfig, ClientConnection, RootCertStore};
+use tokio_rustls::rustls::{ClientConnection, RootCertStore};
 
 use crate::support::secured::Pki;
 use crate::support::{Cluster, let_pass, require_quorate, wait_for_some};
@@ -75,7 +76,7 @@ fn client_that_leaves_during_its_handshake_is_not_logged_as_rejected() {
 
 /// The first message of a TLS client.
 fn client_hello() -> Vec<u8> {
-    let config = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
+    let config = client_builder().with_root_certificates(RootCertStore::empty());
     let config = Arc::new(config.with_no_client_auth());
     let name = ServerName::try_from("localhost").unwrap();
     let mut hello = Vec::new();

@@ -147,7 +147,7 @@ impl BenchRun {
         let interval = 1_000_000_000 / rate.max(1);
         let elapsed = self.begun().elapsed().saturating_sub(SLACK).as_nanos() as u64;
         let next = |due: u64| Some(due.max(elapsed) + interval);
-        let due = self.due_nanos.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let due = self.due_nanos.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
         // Cannot fail: `next` always returns a value.
         Duration::from_nanos(due.unwrap_or(elapsed).max(elapsed))
     }

@@ -130,8 +130,8 @@ impl Probe {
             Condition::Silent => {
                 Some(Trouble { duration, unanswered_for: Some(duration + 2 * tick), told })
             }
-            Condition::Unfit => Some(Trouble { duration, unanswered_for: None, told })
-                .filter(|_| self.settings.resets_unfit),
+            Condition::Unfit if !self.settings.resets_unfit => None,
+            Condition::Unfit => Some(Trouble { duration, unanswered_for: None, told }),
             _ => Some(Trouble::lasting()),
         }
     }

@@ -103,6 +103,12 @@ impl Failure {
 
     /// Prints the error and returns the exit code.
     pub fn end(&self) -> ExitCode {
+        self.print();
+        ExitCode::from(self.code)
+    }
+
+    /// Prints the error.
+    pub fn print(&self) {
         if !self.text.is_empty() {
             let text = match std::io::stderr().is_terminal() {
                 // The text may come from a server.
@@ -112,7 +118,6 @@ impl Failure {
             // A closed output must not change the exit code.
             let _ = writeln!(std::io::stderr(), "Error: {text}");
         }
-        ExitCode::from(self.code)
     }
 }
 

@@ -41,7 +41,7 @@ impl RateLimit {
             Some(until.max(now) + self.interval_nanos).filter(|it| *it <= now + SECOND_NANOS)
         };
         let counter = &self.used_until[hasher.finish() as usize % COUNTERS];
-        counter.fetch_update(Ordering::Relaxed, Ordering::Relaxed, used).is_ok()
+        counter.try_update(Ordering::Relaxed, Ordering::Relaxed, used).is_ok()
     }
 }
 
