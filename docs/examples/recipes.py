@@ -1,6 +1,6 @@
 """What the examples in Python share: following keys, sessions, standing in line.
 
-Needs Python 3.11 and `pip install aetcd`. The server is the first of $ETCDCTL_ENDPOINTS.
+Needs Python 3.15 and `pip install aetcd`. The server is the first of $ETCDCTL_ENDPOINTS.
 
 Three rules make all of it free of races:
 - Read, then watch from the revision behind the one read. Nothing can happen in between.

@@ -10,7 +10,7 @@
 void *__real_memmove(void *to, const void *from, size_t bytes);
 
 // From this length on, the string instruction is faster than a loop.
-#define LONG_BYTES 2048
+constexpr size_t LONG_BYTES = 2048;
 
 typedef char Vector __attribute__((vector_size(16)));
 typedef char Vector2 __attribute__((vector_size(32)));

@@ -17,7 +17,7 @@
 const BACKUP_LAG_SECONDS_MAX = 5;
 
 /** The last response; none before the login. @type {ClusterStatus | undefined} */
-let cluster;
+let cluster = undefined;
 /** @type {Map<string, Rates>} */
 const memberRates = new Map();
 
