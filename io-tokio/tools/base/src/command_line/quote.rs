@@ -1,5 +1,8 @@
 //! Quotes and unquotes text as Go does.
 
+use icu_properties::CodePointMapData;
+use icu_properties::props::{GeneralCategory, GeneralCategoryGroup};
+
 /// Formats bytes as Go's `%q`: escapes unprintable characters, and invalid UTF-8 byte by byte.
 pub fn quote(bytes: &[u8]) -> String {
     let mut quoted = String::with_capacity(bytes.len() + 2);
@@ -55,10 +58,10 @@ fn push_code(escape: &str, code: u32, digits: u32, quoted: &mut String) {
     quoted.extend((0..digits).rev().filter_map(|at| char::from_digit((code >> (4 * at)) & 15, 16)));
 }
 
-/// Whether a character beyond ASCII is printable. Rust escapes unprintable ones, and combining
-/// marks only without a letter before them.
+/// Whether Go prints this character beyond ASCII: a letter, mark, number, punctuation or symbol.
 fn is_printable(c: char) -> bool {
-    c.escape_debug().len() == 1 || format!("a{c}").escape_debug().nth(1) == Some(c)
+    let category = CodePointMapData::<GeneralCategory>::new().get(c);
+    !GeneralCategoryGroup::Other.union(GeneralCategoryGroup::Separator).contains(category)
 }
 
 /// Parses the text in double quotes or back quotes at the beginning, and returns it with the rest;
@@ -143,6 +146,7 @@ mod tests {
             (b"\xff\xfea", r#""\xff\xfea""#),
             ("ä日\u{301}".as_bytes(), "\"ä日\u{301}\""),
             ("\u{a0}\u{200b}\u{85}".as_bytes(), r#""\u00a0\u200b\u0085""#),
+            ("\u{2028}\u{e000}\u{fe0f}".as_bytes(), "\"\\u2028\\ue000\u{fe0f}\""),
             ("\u{e0001}😀".as_bytes(), "\"\\U000e0001😀\""),
         ] {
             assert_eq!(quote(bytes), quoted);
