@@ -1,4 +1,4 @@
-//! The first step of a configuration for rustls: the server's ciphers, and all safe versions of TLS.
+//! Begins a configuration for rustls with the server's ciphers and all safe versions of TLS.
 
 use std::sync::Arc;
 

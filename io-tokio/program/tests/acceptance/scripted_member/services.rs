@@ -537,7 +537,7 @@ async fn fragmented_and_unfragmented_messages_get_the_same_response() {
         (of("bad"), Some(Code::NotFound)),
         (message(0, &[0xff]), Some(Code::Internal)),
         (message(1, &put("good").encode_to_vec()), Some(Code::Internal)),
-        ([of("good"), of("good")].concat(), None),
+        ([of("good"), of("good")].concat(), Some(Code::Internal)),
     ];
     for (bytes, code) in calls {
         let whole = sent_back(&services, &[&bytes]).await;
