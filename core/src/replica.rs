@@ -188,7 +188,7 @@ impl Replica {
             heard: BTreeMap::new(),
             election_timeout,
             followers: Followers::default(),
-            backlog: Backlog::new(config.tight_limits),
+            backlog: Backlog::new(config),
             snapshot,
             stored: stored.index,
             role: Role::default(),
@@ -354,7 +354,7 @@ impl Replica {
         for metadata in batches.into_iter().filter_map(|batch| batch.snapshot) {
             crate::probe!("snapshot installed");
             self.node.handle_applied(metadata.index);
-            self.backlog.apply(metadata.index);
+            self.backlog.store(metadata.index);
             self.stored = metadata.index;
             self.snapshot = metadata.index;
             self.pinned.handle_cut(metadata.index);

@@ -1,50 +1,64 @@
-//! Limits the committed entries that are handed out and not yet applied, in number and bytes.
+//! Limits the committed entries that are handed out: those that are not yet applied, and those that
+//! the store has not yet synced.
+//!
+//! The rows of an applied entry stay in memory until the store has them. A store can be slower than
+//! the log, and so it must be able to slow down the entries.
 
 use alloc::collections::VecDeque;
 
 use crate::ids::LogIndex;
 use crate::invariants::is_affordable;
 use crate::limits;
+use crate::member::Config;
 use crate::storage::Entry;
-use crate::tight_limits::{TightLimit, TightLimits};
+use crate::tight_limits::TightLimit;
 use crate::time::Time;
 
-/// Committed entries handed out and not yet applied.
+/// Committed entries that are handed out and not yet in the store.
 #[derive(Debug)]
 pub(crate) struct Backlog {
-    /// Last index and bytes of each hand-out.
-    parts: VecDeque<(LogIndex, u64)>,
-    bytes: u64,
-    bytes_max: u64,
+    unapplied: HandOuts,
+    /// These include the unapplied ones.
+    unstored: HandOuts,
     entries_max: usize,
 }
 
 impl Backlog {
-    pub(crate) fn new(tight_limits: TightLimits) -> Self {
-        let bytes_max =
-            tight_limits.bound(TightLimit::ApplyBytes, limits::APPLY_BYTES_MAX as usize) as u64;
-        let entries_max = tight_limits.bound(TightLimit::ApplyGap, limits::APPLY_GAP_MAX as usize);
-        Self { parts: VecDeque::new(), bytes: 0, bytes_max, entries_max }
+    pub(crate) fn new(config: &Config) -> Self {
+        let bound = |limit, usual: u64| config.tight_limits.bound(limit, usual as usize);
+        let apply_bytes_max = bound(TightLimit::ApplyBytes, limits::APPLY_BYTES_MAX) as u64;
+        // The state asks for a sync after each eighth of `log_bytes_max`. So when this limit is
+        // reached, a sync is under way that makes room.
+        let store_bytes_max = config.log_bytes_max.max(limits::STORE_LAG_BYTES_MAX);
+        Self {
+            unapplied: HandOuts::new(apply_bytes_max),
+            unstored: HandOuts::new(store_bytes_max),
+            entries_max: bound(TightLimit::ApplyGap, limits::APPLY_GAP_MAX),
+        }
     }
 
     /// Adds entries that are handed out.
     pub(crate) fn push(&mut self, entries: &[Entry]) {
         let Some(last) = entries.last() else { return };
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
-        self.parts.push_back((last.index, bytes));
-        self.bytes += bytes;
+        self.unapplied.push(last.index, bytes);
+        self.unstored.push(last.index, bytes);
     }
 
-    /// Removes entries up to `index`, which are applied.
+    /// Notes that the entries up to `index` are applied.
     pub(crate) fn apply(&mut self, index: LogIndex) {
-        while let Some((_, bytes)) = self.parts.pop_front_if(|(last, _)| *last <= index) {
-            self.bytes -= bytes;
-        }
+        self.unapplied.remove_until(index);
+    }
+
+    /// Notes that the entries up to `index` are applied, and durable in the store.
+    pub(crate) fn store(&mut self, index: LogIndex) {
+        self.unapplied.remove_until(index);
+        self.unstored.remove_until(index);
     }
 
     /// Returns how many more entries may be handed out; those after `applied` to `emitted` are.
     pub(crate) fn room(&self, applied: LogIndex, emitted: LogIndex) -> usize {
-        if self.bytes >= self.bytes_max {
+        if self.unapplied.is_full() || self.unstored.is_full() {
             return 0;
         }
         let gap = emitted.get().saturating_sub(applied.get());
@@ -53,17 +67,56 @@ impl Backlog {
 
     /// The entries after `applied` up to `emitted` are handed out.
     pub(crate) fn check_invariants(&self, now: Time, applied: LogIndex, emitted: LogIndex) {
-        let (oldest, newest) = (self.parts.front(), self.parts.back());
+        let (oldest, newest) = (self.unapplied.parts.front(), self.unapplied.parts.back());
         assert!(
             oldest.is_none_or(|(last, _)| *last > applied)
                 && newest.map_or(applied, |(last, _)| *last) == emitted
-                && emitted.get() - applied.get() <= self.entries_max as u64
-                && newest.is_none_or(|(_, bytes)| self.bytes < self.bytes_max + bytes),
+                && emitted.get() - applied.get() <= self.entries_max as u64,
             "the entries after {applied} up to {emitted} are handed out, but {self:?}"
         );
+        self.unapplied.check_invariants(now);
+        self.unstored.check_invariants(now);
+    }
+}
+
+/// A queue of hand-outs with a limit on their bytes, which the newest one may cross.
+#[derive(Debug)]
+struct HandOuts {
+    /// The last index and the bytes of each.
+    parts: VecDeque<(LogIndex, u64)>,
+    bytes: u64,
+    bytes_max: u64,
+}
+
+impl HandOuts {
+    const fn new(bytes_max: u64) -> Self {
+        Self { parts: VecDeque::new(), bytes: 0, bytes_max }
+    }
+
+    fn push(&mut self, last: LogIndex, bytes: u64) {
+        self.parts.push_back((last, bytes));
+        self.bytes += bytes;
+    }
+
+    fn remove_until(&mut self, index: LogIndex) {
+        while let Some((_, bytes)) = self.parts.pop_front_if(|(last, _)| *last <= index) {
+            self.bytes -= bytes;
+        }
+    }
+
+    const fn is_full(&self) -> bool {
+        self.bytes >= self.bytes_max
+    }
+
+    fn check_invariants(&self, now: Time) {
+        let newest = self.parts.back().map_or(0, |(_, bytes)| *bytes);
+        assert!(self.bytes - newest < self.bytes_max, "entries went into the full {self:?}");
         if is_affordable(self.parts.len(), now) {
             let bytes: u64 = self.parts.iter().map(|(_, bytes)| bytes).sum();
-            assert_eq!(self.bytes, bytes, "the count of unapplied bytes is not that of its parts");
+            assert_eq!(
+                self.bytes, bytes,
+                "the bytes of the hand-outs are not those of their parts"
+            );
         }
     }
 }

@@ -113,6 +113,7 @@ impl Replica {
             return Ok(());
         }
         self.stored = index;
+        self.backlog.store(index);
         if self.unsynced.is_installing() {
             return Ok(());
         }

@@ -120,6 +120,21 @@ fn committed_bytes_wait_for_apply() {
 }
 
 #[test]
+fn committed_bytes_wait_for_the_store() {
+    let mut net = alone();
+    for _ in 0..40 {
+        propose(&mut net, 1, 1 << 20);
+    }
+    let metadata = net.member(1).sync_store();
+    for _ in 0..80 {
+        propose(&mut net, 1, 1 << 20);
+    }
+    assert_eq!(committed(&net).len(), 64, "all are applied, but none is stored");
+    net.tell(1, ToReplica::Synced { metadata });
+    assert_eq!(committed(&net).len(), 64 + 40, "as many as were stored");
+}
+
+#[test]
 fn committed_entries_wait_for_apply() {
     let mut net = alone();
     net.member(1).holds_applied = true;

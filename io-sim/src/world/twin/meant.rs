@@ -88,6 +88,7 @@ const MEANT: &[&str] = &[
     "replica.node.recovery.requests",
     // The twin starts from the store's newest entry, and from the log's last cut that is synced.
     "replica.stored",
+    "replica.backlog.unstored",
     "replica.snapshot",
     "replica.pinned",
     "replica.node.history",
