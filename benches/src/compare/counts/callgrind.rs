@@ -17,7 +17,16 @@ use crate::servers::READY;
 const READY_WITHIN: Duration = Duration::from_secs(300);
 const READY_INTERVAL: Duration = Duration::from_millis(100);
 /// The functions through which Rust's allocator calls mimalloc.
-const ALLOCATORS: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
+const ALLOCATORS: [&str; 8] = [
+    "mi_malloc",
+    "mi_malloc_aligned",
+    "mi_realloc",
+    "mi_realloc_aligned",
+    "mi_wmalloc_small",
+    "mi_wzalloc_small",
+    "mi_zalloc",
+    "mi_zalloc_aligned",
+];
 /// Their system calls are left out. Only Valgrind needs one to read the clock, and a thread yields
 /// as often as it finds the time for.
 const UNCOUNTED: [&str; 2] = ["clock_gettime", "sched_yield"];
@@ -94,7 +103,8 @@ fn parse(dump: &str) -> Outcome<Counts> {
         } else if let Some(text) = line.strip_prefix("cfn=") {
             callee = name_of(text);
         } else if let Some(calls) = line.strip_prefix("calls=") {
-            if ALLOCATORS.contains(&callee) {
+            let is_inside_mimalloc = function.trim_start_matches('_').starts_with("mi_");
+            if ALLOCATORS.contains(&callee) && !is_inside_mimalloc {
                 allocations += column(calls, 0)?;
             }
             // The next line repeats the costs of the callee.
@@ -123,7 +133,8 @@ mod tests {
         let dump = "events: Ir sysCount sysTime\nsummary: 1117 9 2\n\n\
             fn=(1) main\n0 1000\ncfn=(2) mi_malloc_aligned\ncalls=3 0\n0 100 2 1\n\
             cfn=(3) clock_gettime@@GLIBC_2.17\ncalls=7 0\n* 17 7 1\n\n\
-            fn=(2)\n12 60\n+1 40 2 1\n\nfn=(3)\n-4 17 7 1\n\ntotals: 1117 9 2\n";
+            fn=(2)\n12 60\n+1 40 2 1\ncfn=(4) mi_malloc\ncalls=3 0\n0 0\n\n\
+            fn=(3)\n-4 17 7 1\n\ntotals: 1117 9 2\n";
         assert_eq!(parse(dump).unwrap(), [1117.0, 3.0, 2.0]);
     }
 }
