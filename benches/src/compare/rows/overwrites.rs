@@ -20,15 +20,12 @@ const CLIENTS: usize = 400;
 /// Puts per second.
 const RATE: u64 = 4_000;
 const COMPACT_INTERVAL: Duration = Duration::from_secs(20);
-const FILL_STORED_AFTER: Duration = Duration::from_secs(5);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
     let (cluster, count, lasts) = (run.start()?, run.sizes().many_keys, run.sizes().overwrites);
     run.show("fills");
     Fill::all(data::keys(count), VALUE_BYTES).run(&cluster)?;
-    // The fill is a burst that needs twice the memory. What it leaves would count as the peak.
-    std::thread::sleep(FILL_STORED_AFTER);
     run.show(CASE);
     let (target, load) = (cluster.target()?, run.load(CLIENTS, &cluster));
     let limits = RunLimits { lasts: Some(lasts), rate: Some(RATE), ..RunLimits::default() };
