@@ -17,9 +17,6 @@ pub const PENDING_READS_MAX: usize = 262_144;
 pub const APPLY_GAP_MAX: u64 = 5_000;
 /// Bytes of committed entries handed to `State` and not yet applied; raft waits above it.
 pub const APPLY_BYTES_MAX: u64 = 32 << 20;
-/// Bytes of committed entries handed to `State` and not yet synced by the store; raft waits above
-/// it.
-pub(crate) const STORE_LAG_BYTES_MAX: u64 = 64 << 20;
 /// Bytes of entries in one append message.
 pub const APPEND_BYTES_MAX: u64 = 1 << 20;
 /// Append messages in flight to one member.

@@ -18,7 +18,7 @@
 //! cannot deadlock the loops. The machines bound their content: committed entries on their way to
 //! `State` by `APPLY_BYTES_MAX`, proposals and barriers by `PENDING_REQUESTS_MAX` and
 //! `PENDING_READS_MAX`, batches for the log by `UNCOMMITTED_BYTES_MAX`, batches for the store by
-//! `STORE_LAG_BYTES_MAX`. Each loop takes all waiting messages in one turn.
+//! `Config::store_lag_bytes_max`. Each loop takes all waiting messages in one turn.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

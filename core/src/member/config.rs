@@ -124,6 +124,9 @@ pub struct Config {
     /// Whether the shell [reads history](super::StateOutput::ReadHistory) for late watchers.
     /// Otherwise the state does that between its other work, in small steps.
     pub reads_history_apart: bool,
+    /// Bytes of entries that may be applied beyond the store's last sync. Further entries wait. A
+    /// value below `log_bytes_max` counts as that size.
+    pub store_lag_bytes_max: u64,
 }
 
 impl Default for Config {
@@ -172,6 +175,7 @@ impl Default for Config {
             expires_proposals: false,
             notes_deletions: false,
             reads_history_apart: false,
+            store_lag_bytes_max: 64 << 20,
         }
     }
 }

@@ -29,7 +29,7 @@ impl Backlog {
         let apply_bytes_max = bound(TightLimit::ApplyBytes, limits::APPLY_BYTES_MAX) as u64;
         // The state asks for a sync after each eighth of `log_bytes_max`. So when this limit is
         // reached, a sync is under way that makes room.
-        let store_bytes_max = config.log_bytes_max.max(limits::STORE_LAG_BYTES_MAX);
+        let store_bytes_max = config.log_bytes_max.max(config.store_lag_bytes_max);
         Self {
             unapplied: HandOuts::new(apply_bytes_max),
             unstored: HandOuts::new(store_bytes_max),

@@ -109,6 +109,7 @@ record! {
     expires_proposals: bool = "35", bool::clone, identity;
     notes_deletions: bool = "36", bool::clone, identity;
     reads_history_apart: bool = "37", bool::clone, identity;
+    store_lag_bytes_max: uint64 = "38", u64::clone, identity;
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]

@@ -183,6 +183,7 @@ fn configuration_round_trips() {
         reads_history_apart: true,
         leader_priority: Some(-7),
         shared_log_bytes_max: 77,
+        store_lag_bytes_max: 78,
         append_delay: Duration::from_millis(7),
         etcd_members: vec![FROM],
         ..Config::default()

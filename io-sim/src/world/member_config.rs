@@ -57,6 +57,7 @@ fn apply_setting(setup: Setup, number: usize, config: &mut Config) {
         }
         Setup::LogBytes { bytes } => config.log_bytes_max = bytes,
         Setup::SharedLogBytes { bytes } => config.shared_log_bytes_max = bytes,
+        Setup::StoreLagBytes { bytes } => config.store_lag_bytes_max = bytes,
         Setup::RequestBytes { bytes } => config.request_bytes_max = bytes,
         Setup::AnswerBytes { bytes } => config.answer_bytes_max = bytes as usize,
         Setup::TxnOps { ops } => config.txn_ops_max = config.txn_ops_max.min(ops as usize),

@@ -45,6 +45,7 @@ pub(super) enum Stream {
     BadDays,
     Insisting,
     WorstDay,
+    StoreLag,
 }
 
 impl Stream {

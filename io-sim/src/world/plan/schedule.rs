@@ -225,6 +225,11 @@ worded_enum! {
             /// The size.
             bytes,
         }
+        /// Members apply only this much beyond their store's last sync.
+        StoreLagBytes "store-lag-bytes" {
+            /// The size.
+            bytes,
+        }
         /// Leaders batch their appends to followers for which nobody waits.
         AppendDelay "append-delay" {
             /// The longest delay, in milliseconds.

@@ -67,7 +67,15 @@ impl Schedule {
         if has_limits(seed) {
             schedule.add_limits();
         }
+        schedule.add_store_lag(&mut Stream::StoreLag.rng(seed));
         schedule
+    }
+
+    /// Only members that keep a short log sync their stores often enough for a small limit.
+    fn add_store_lag(&mut self, rng: &mut Rng) {
+        if self.setup.iter().any(|setup| matches!(setup, Setup::LogBytes { .. })) {
+            self.add_sometimes(2, Setup::StoreLagBytes { bytes: 4 << 10 }, rng);
+        }
     }
 
     fn add_clients(&mut self, rng: &mut Rng) {

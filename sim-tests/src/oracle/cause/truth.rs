@@ -97,6 +97,11 @@ impl Truth {
         self.config.tight_limits.bound(limit, usize::MAX) < usize::MAX
     }
 
+    /// No run writes enough to reach the limit that servers have.
+    fn can_store_delay_entries(&self) -> bool {
+        self.config.store_lag_bytes_max < Config::default().store_lag_bytes_max
+    }
+
     /// The leader, with its ID.
     pub(super) fn leading(&self) -> Option<(MemberId, &Member)> {
         Some((self.leader?, self.members.get(&self.leader?)?))
@@ -322,6 +327,10 @@ impl Truth {
             Trouble::Pause => (own, Cause::Pause),
             Trouble::SlowApply => (own, Cause::SlowApply),
             Trouble::SlowLog => (own, Cause::SlowLog),
+            Trouble::SlowStore if self.can_store_delay_entries() => {
+                self.excuses.note(own, Cause::SlowApply, until);
+                (own, Cause::SlowStore)
+            }
             Trouble::SlowStore => (own, Cause::SlowStore),
             Trouble::MissingData => (own, Cause::MissingData),
             Trouble::Overload => (own, Cause::Overload),
