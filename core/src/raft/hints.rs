@@ -1,7 +1,7 @@
 //! Members send each other hints in fields that raft's messages leave empty.
 //!
 //! etcd and earlier releases of Quorate ignore all of it, so it needs no agreement. Between
-//! members that know frames of version 2, `transport/peers/adapter.rs` of the server sends each
+//! members that know frames of version 2, `transport/peers/adapter/mod.rs` of the server sends each
 //! hint as a typed field.
 //!
 //! | Message | Field | Meaning |

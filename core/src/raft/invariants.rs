@@ -1,7 +1,7 @@
 //! The rules that each batch for the log must keep. A server checks them, too.
 //!
 //! A batch is compared only with what the same process has read or written before. Messages that
-//! contradict the rules are refused in `message.rs`, so only a defect of this member breaks one.
+//! contradict the rules are refused in `message/mod.rs`, so only a defect of this member breaks one.
 
 use super::node::Work;
 use crate::error::StorageFault;

@@ -4,9 +4,9 @@
 //!  Propose, Peer, Persisted, Applied ...          Persist, Send, Committed ...
 //!            |                                             ^
 //!            v                                             |
-//!    message.rs (checks) --> node.rs (the raft crate) --> unsynced.rs (what must wait)
+//!    message/mod.rs (checks) --> node.rs (the raft crate) --> unsynced.rs (what must wait)
 //!                              |         |                |
-//!                           log.rs confchange.rs election_timeout.rs
+//!                           log.rs confchange/mod.rs election_timeout.rs
 //! ```
 //!
 //! A put on a leader of three: `Propose` waits until the next drain, where all proposals leave in
@@ -23,7 +23,7 @@
 //!   followers `read_quorum.rs` asks affects only the latency.
 //! - Log positions keep the order of `pointers.rs` after every input.
 //! - Each batch for the log keeps the rules of `invariants.rs`.
-//! - No message of a peer makes the crate panic: `message.rs` refuses it before.
+//! - No message of a peer makes the crate panic: `message/mod.rs` refuses it before.
 //! - The same inputs give the same outputs: random numbers are derived from keys, and the contents
 //!   of hash sets are sorted.
 //!

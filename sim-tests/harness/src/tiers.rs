@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! #[test]
-//! #[release_tier(covered_by = "sim-tests/src/oracle/lease.rs")]
+//! #[release_tier(covered_by = "sim-tests/src/oracle/lease/mod.rs")]
 //! fn lease_outlives_the_loss_of_a_follower() { ... }
 //! ```
 //!

@@ -6,7 +6,7 @@
 //! consequence: a member votes twice in one term; two leaders
 //! oracle: durability
 //!
-//! file: core/src/raft/node.rs
+//! file: core/src/raft/node/mod.rs
 //! - vote: start.hard_state.vote
 //! + vote: if planted!("vote-forgotten") { 0 } else { start.hard_state.vote }
 //! ```

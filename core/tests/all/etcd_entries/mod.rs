@@ -5,7 +5,7 @@
 //!         1 1 1 0800...                                 type, term, index and data of an entry
 //! ```
 //!
-//! `io-tokio/program/tests/acceptance/etcd_log_replay.rs` compares all rows, after new random load.
+//! `io-tokio/program/tests/acceptance/etcd_log_replay/mod.rs` compares all rows, after new random load.
 
 use std::time::Duration;
 

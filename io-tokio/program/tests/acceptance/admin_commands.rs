@@ -287,7 +287,7 @@ fn normalize(value: &mut Value) {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/admin.rs")]
+#[release_tier(covered_by = "sim-tests/src/oracle/admin/mod.rs")]
 fn admin_commands_print_the_same_as_with_etcd() {
     let etcd_program = reference_etcd::find();
     let mut etcd = Fixture::start(&etcd_program);

@@ -133,7 +133,7 @@ fn users_and_roles_change_while_auth_is_on() {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/auth.rs")]
+#[release_tier(covered_by = "sim-tests/src/oracle/auth/mod.rs")]
 fn auth_survives_restart_and_reaches_member_that_was_down() {
     let mut cluster = Cluster::start_with(3, &Options::calm(&[CHEAP_HASHES]));
     let ctl = Ctl::find(&cluster);
@@ -190,7 +190,7 @@ fn put(key: &'static str, lease: i64) -> pb::PutRequest {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/auth.rs")]
+#[release_tier(covered_by = "sim-tests/src/oracle/auth/mod.rs")]
 fn token_is_valid_on_every_member_until_its_user_changes() {
     let cluster = start(3);
     let ctl = Ctl::find(&cluster);

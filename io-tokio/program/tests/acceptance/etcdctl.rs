@@ -387,13 +387,13 @@ fn lease_is_kept_alive_and_revoked(ctl: &Ctl, _: &Cluster) {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/lease.rs")]
+#[release_tier(covered_by = "sim-tests/src/oracle/lease/mod.rs")]
 fn lease_expires_on_one_member() {
     with_cluster(1, lease_expires);
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/lease.rs")]
+#[release_tier(covered_by = "sim-tests/src/oracle/lease/mod.rs")]
 fn lease_expires_on_three_members() {
     with_cluster(3, lease_expires);
 }

@@ -26,7 +26,7 @@ fn attach_key(api: &Api, lease: i64) -> bool {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/lease.rs")]
+#[release_tier(covered_by = "sim-tests/src/oracle/lease/mod.rs")]
 fn follower_forwards_keep_alives() {
     const TTL: i64 = 3_600;
     let cluster = Cluster::start_steady(3, &[]);
@@ -59,7 +59,7 @@ fn follower_forwards_keep_alives() {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/lease.rs")]
+#[release_tier(covered_by = "sim-tests/src/oracle/lease/mod.rs")]
 fn lease_ends_one_ttl_after_its_last_renewal() {
     const TTL: i64 = 5;
     let cluster = Cluster::start_with(3, &Options::calm(&[]));

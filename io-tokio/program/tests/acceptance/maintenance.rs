@@ -161,7 +161,7 @@ fn member_reports_its_status() {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/admin.rs")]
+#[release_tier(covered_by = "sim-tests/src/oracle/admin/mod.rs")]
 fn downgrade_is_enabled_and_cancelled() {
     use DowngradeAction::{Cancel, Enable, Validate};
     let cluster = Cluster::start_steady(3, &[]);

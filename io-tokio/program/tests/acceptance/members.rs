@@ -177,7 +177,7 @@ fn leadership_moves_at_the_leaders_request() {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/membership.rs")]
+#[release_tier(covered_by = "sim-tests/src/oracle/membership/mod.rs")]
 fn removed_leader_exits() {
     let mut cluster = Cluster::start(3);
     let (ctl, leader) = (Ctl::find(&cluster), leader_of(&cluster));
@@ -247,7 +247,7 @@ fn member_that_was_not_added_is_refused_with_reason() {
 /// Every member is replaced, one by one, while clients write and members are killed.
 /// `QUORATE_ACCEPT_REPLACEMENTS=6` replaces the new ones as well.
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/membership.rs")]
+#[release_tier(covered_by = "sim-tests/src/oracle/membership/mod.rs")]
 fn every_member_is_replaced_under_load() {
     let mut cluster = Cluster::start(3);
     let ctl = Ctl::find(&cluster);

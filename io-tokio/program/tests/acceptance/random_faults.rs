@@ -179,7 +179,7 @@ impl Drop for Fixture<'_> {
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/durability.rs")]
+#[release_tier(covered_by = "sim-tests/src/oracle/durability/mod.rs")]
 fn acknowledged_writes_survive_random_faults() {
     require_quorate();
     let net = Net::build(MEMBERS + 1);

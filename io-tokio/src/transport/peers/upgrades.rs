@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   GET /quorate/peer, Upgrade: quorate-frames/2   --101-->  frames of protocol.rs
-//!   GET /quorate/peer, Upgrade: quorate-frames/1   --101-->  frames of 0.1.1, by adapter.rs
+//!   GET /quorate/peer, Upgrade: quorate-frames/1   --101-->  frames of 0.1.1, by adapter/mod.rs
 //!   GET /quorate/peer, Upgrade: quorate-grpc/1     --101-->  HTTP/2: snapshots
 //! ```
 //!

@@ -59,7 +59,7 @@ const CLIENTS: [(&str, &str, &str); 9] = [
     ("Patroni", "python/requirements.txt", "patroni=="),
     (
         "storage tests of Kubernetes' API server (before each release)",
-        "apiserver.rs",
+        "apiserver/mod.rs",
         "k8s.io/apiserver@",
     ),
     ("etcd's end-to-end tests (before each release)", "e2e.rs", "go.etcd.io/etcd/tests/v3@"),

@@ -233,7 +233,7 @@ fn cluster_that_runs_elsewhere_is_restored_only_after_its_end() {
 }
 
 #[test]
-#[release_tier(covered_by = "io-sim/src/world/join.rs")]
+#[release_tier(covered_by = "io-sim/src/world/join/mod.rs")]
 fn staged_data_is_discarded_when_a_machine_with_data_returns() {
     let (backup, _) = original(&[]);
     let mut machines = restoring(2, backup.path());

@@ -80,7 +80,7 @@ impl Drop for Node {
 }
 
 #[test]
-#[release_tier(covered_by = "io-tokio/tools/base/src/registry/state/tests.rs")]
+#[release_tier(covered_by = "io-tokio/tools/base/src/registry/state/tests/mod.rs")]
 fn name_of_the_primary_follows_a_failover() {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut folders = versions.map(|it| it.path().join("bin"));

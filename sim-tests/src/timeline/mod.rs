@@ -40,7 +40,7 @@ pub use summary::Summary;
 use crate::failure::{Account, Failure};
 use events::Event;
 
-const PAGE: &str = include_str!("timeline/page.html");
+const PAGE: &str = include_str!("page.html");
 
 /// Placeholder for the data in the page.
 const PLACE: &str = "/*PICTURE*/null";

@@ -46,7 +46,7 @@ pages! {
     readme "README.md" {
         on_loopback()
             .replacing("mktemp -d", "mktemp -d -p .")
-            .given_before("## Build and test", include_str!("guides/given/defaults.md"))
+            .given_before("## Build and test", include_str!("given/defaults.md"))
             .stand_in("cargo")
     }
     tutorial "docs/tutorial.md" {
@@ -58,19 +58,19 @@ pages! {
     emergency "docs/emergency.md" { joined() }
     undo "docs/undo.md" {
         service()
-            .given(include_str!("guides/given/backup.md"))
-            .given_before("## After a compaction", include_str!("guides/given/compacted.md"))
+            .given(include_str!("given/backup.md"))
+            .given_before("## After a compaction", include_str!("given/compacted.md"))
     }
     restore "docs/restore.md" {
         joined()
-            .given(include_str!("guides/given/mistake.md"))
+            .given(include_str!("given/mistake.md"))
             .replacing(" AT=2026-03-01T09:41:00Z", "")
-            .given_before("## Afterwards", include_str!("guides/given/restored.md"))
+            .given_before("## Afterwards", include_str!("given/restored.md"))
             .checked_by("```console\n$ quorate ctl endpoint health\n```\n")
             .checked_by("```console\n$ quorate ctl get greeting\nhello\n```\n")
     }
     recover "docs/recover.md" { service().given("```console\n$ systemctl stop quorate\n```\n") }
-    audit "docs/audit.md" { Setup::default().given(include_str!("guides/given/defaults.md")) }
+    audit "docs/audit.md" { Setup::default().given(include_str!("given/defaults.md")) }
     backups "docs/backups.md" { service().stand_in("chown") }
     cluster "docs/cluster.md" {
         find_client("etcdctl");
@@ -92,16 +92,16 @@ pages! {
     console "docs/console.md" {
         find_client("curl");
         Setup::default()
-            .given(include_str!("guides/given/defaults.md"))
-            .checked_by(include_str!("guides/given/console_after.md"))
+            .given(include_str!("given/defaults.md"))
+            .checked_by(include_str!("given/console_after.md"))
     }
     debian "docs/debian.md" {
         find_client("curl");
         find_client("dpkg-deb");
         Setup::default()
             .given(&settings())
-            .given(include_str!("guides/given/package.md"))
-            .checked_by(include_str!("guides/given/package_after.md"))
+            .given(include_str!("given/package.md"))
+            .checked_by(include_str!("given/package_after.md"))
             .stand_in("apt-get")
             .stand_in("systemctl")
     }
@@ -111,7 +111,7 @@ pages! {
         let port = |of| format!("echo {of} | cut -d: -f2");
         Setup::default()
             .program("haproxy", find_client("haproxy"))
-            .given(include_str!("guides/given/member.md"))
+            .given(include_str!("given/member.md"))
             .given("```console\n$ export STATE_DIRECTORY=$PWD\n```\n")
             .placeholder("8080 --bind", &format!("{}; echo --bind", port("127.0.0.1:8080")))
             .placeholder("-p 8600", &format!("echo -p; {}", port("127.0.0.1:8600")))
@@ -119,13 +119,13 @@ pages! {
     embedding "docs/embedding.md" { Setup::default() }
     examples "docs/examples/README.md" {
         find_client("etcdctl");
-        Setup::default().given(include_str!("guides/given/member.md"))
+        Setup::default().given(include_str!("given/member.md"))
     }
     failures "docs/failures.md" {
         let revision = "quorate ctl endpoint status -w fields | sed -n 's/^\"Revision\" : //p'";
         service().placeholder("REVISION", revision)
     }
-    usage "docs/usage.md" { Setup::default().given(include_str!("guides/given/member.md")) }
+    usage "docs/usage.md" { Setup::default().given(include_str!("given/member.md")) }
     gateway "docs/gateway.md" { three_members() }
     install "docs/install.md" {
         find_client("dpkg-deb");
@@ -137,11 +137,11 @@ pages! {
         if !etcdutl.is_file() {
             missing("no etcdutl beside the etcd to compare with");
         }
-        let new_cluster = include_str!("guides/given/etcd_members.md");
+        let new_cluster = include_str!("given/etcd_members.md");
         let overrides = page::block("docs/migration.md", "# /etc/systemd/")
             .replace("quorate.conf\n", "quorate.conf on a, b and c\n");
-        let runbooks = include_str!("guides/given/runbooks_with_etcds_service.md").to_owned()
-            + include_str!("guides/given/write_to_quorate.md");
+        let runbooks = include_str!("given/runbooks_with_etcds_service.md").to_owned()
+            + include_str!("given/write_to_quorate.md");
         let settings = settings().replace("/etc/quorate/quorate.yaml", "/etc/etcd/etcd.yaml");
         installed()
             .program("etcd", etcd)
@@ -153,29 +153,29 @@ pages! {
             .given_before("## Adopt the data directories", &(new_cluster.to_owned() + &overrides))
             .stand_in("chown")
             .given_before("## Go back to etcd", &runbooks)
-            .checked_by(include_str!("guides/given/migration_after.md"))
+            .checked_by(include_str!("given/migration_after.md"))
     }
-    register "docs/register.md" { Setup::default().given(include_str!("guides/given/member.md")) }
+    register "docs/register.md" { Setup::default().given(include_str!("given/member.md")) }
     #[release_tier(covered_by = "bench::reports_match_what_quorate_did")]
     bench "docs/bench.md" {
-        Setup::default().given(include_str!("guides/given/member.md"))
+        Setup::default().given(include_str!("given/member.md"))
     }
-    render "docs/render.md" { Setup::default().given(include_str!("guides/given/member.md")) }
+    render "docs/render.md" { Setup::default().given(include_str!("given/member.md")) }
     secret "docs/secret.md" { Setup::default() }
     tls_cluster "docs/tls-cluster.md" {
         find_client("etcdctl");
         find_client("openssl");
-        let emergency = include_str!("guides/given/emergency_by_hand.md");
+        let emergency = include_str!("given/emergency_by_hand.md");
         installed().stand_in("scp").stand_in("chown").checked_by(emergency)
     }
-    tuning "docs/tuning.md" { Setup::default().given(include_str!("guides/given/defaults.md")) }
+    tuning "docs/tuning.md" { Setup::default().given(include_str!("given/defaults.md")) }
     upgrade "docs/upgrade.md" {
         three_members().given("```console\n$ export ETCDCTL_ENDPOINTS=127.0.0.1:2379\n```\n")
     }
     users "docs/users.md" {
         Setup::default()
-            .given(include_str!("guides/given/passwords.md"))
-            .given(include_str!("guides/given/member.md"))
+            .given(include_str!("given/passwords.md"))
+            .given(include_str!("given/member.md"))
     }
 }
 
@@ -186,18 +186,18 @@ fn settings() -> String {
 
 /// Machines with the service of the Debian package, which is not started.
 fn installed() -> Setup {
-    Setup::default().given(include_str!("guides/given/installed.md")).stand_in("systemctl")
+    Setup::default().given(include_str!("given/installed.md")).stand_in("systemctl")
 }
 
 /// The running cluster of `docs/manual-cluster.md`.
 fn three_members() -> Setup {
-    installed().given(&settings()).given(include_str!("guides/given/members.md"))
+    installed().given(&settings()).given(include_str!("given/members.md"))
 }
 
 /// The running cluster of `docs/cluster.md`, with a backup.
 fn joined() -> Setup {
     installed()
-        .given(include_str!("guides/given/joined.md"))
+        .given(include_str!("given/joined.md"))
         .replacing("file:///srv/backup/quorate", "$URL")
 }
 
@@ -218,5 +218,5 @@ fn service() -> Setup {
            initial-advertise-peer-urls: http://127.0.0.1:2380\n";
     installed()
         .given(&format!("```\n# /etc/quorate/quorate.yaml\n{settings}```\n"))
-        .given(include_str!("guides/given/service.md"))
+        .given(include_str!("given/service.md"))
 }

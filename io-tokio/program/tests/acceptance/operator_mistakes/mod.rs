@@ -45,7 +45,7 @@ fn random_actions_and_mistakes_lose_nothing() {
 }
 
 #[test]
-#[release_tier(covered_by = "io-sim/src/world/join.rs")]
+#[release_tier(covered_by = "io-sim/src/world/join/mod.rs")]
 fn clusters_with_join_outlive_random_mistakes() {
     require_quorate();
     run_rounds(with_join::run);

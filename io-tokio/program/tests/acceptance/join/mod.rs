@@ -81,7 +81,7 @@ fn dead_voter_is_replaced_only_when_another_machine_is_ready() {
 }
 
 #[test]
-#[release_tier(covered_by = "io-sim/src/world/join.rs")]
+#[release_tier(covered_by = "io-sim/src/world/join/mod.rs")]
 fn empty_machines_never_outvote_the_last_one_with_data() {
     let mut machines = Machines::new(3, 3, &[]);
     machines.start(&[0, 1, 2]);

@@ -43,7 +43,7 @@ fn watch(api: &Api, keys: &[&'static str]) -> (Streaming<WatchResponse>, Vec<Str
 }
 
 #[test]
-#[release_tier(covered_by = "sim-tests/src/oracle/admission.rs")]
+#[release_tier(covered_by = "sim-tests/src/oracle/admission/mod.rs")]
 fn stored_bytes_hold_at_each_member_and_after_restarts() {
     let (mut cluster, url) = start(3, &[]);
     let put = |api: &Api, key| api.put(key, vec![0; 1_000]);

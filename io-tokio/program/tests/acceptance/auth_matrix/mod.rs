@@ -23,7 +23,7 @@ use prost_reflect::DescriptorPool;
 use crate::auth_table::{Side, answer_both};
 use crate::support::{self, reference_etcd};
 
-const ROWS: &str = include_str!("auth_matrix/rows.txt");
+const ROWS: &str = include_str!("rows.txt");
 /// Services for members only.
 const BETWEEN_MEMBERS: &str = "quoratepeer.";
 /// Secret that signs the tokens of both servers.
