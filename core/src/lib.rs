@@ -110,47 +110,21 @@ macro_rules! probe {
 // Deprecated aliases.
 pub use crate::renamed::in_root::*;
 
-pub mod address_book;
 pub mod auth;
-pub mod autopilot;
 #[doc(hidden)]
 pub mod backup;
 #[doc(hidden)]
 pub mod canonical;
 pub mod concurrency;
-pub mod config;
-pub mod counters;
-pub mod disk_budget;
-pub mod error;
-pub mod history;
-pub mod ids;
 pub mod in_memory;
-pub mod input;
 #[doc(hidden)]
 pub mod lease;
-#[cfg(feature = "internal")]
-pub mod life;
-pub mod limits;
-pub mod machine;
 pub mod member;
 #[doc(hidden)]
 pub mod membership;
-pub mod memory_budget;
-#[cfg(planted)]
-#[doc(hidden)]
-pub mod mutants;
 pub mod mvcc;
-pub mod output;
-pub mod peer;
-#[cfg(planted)]
-#[doc(hidden)]
-pub mod planted;
-#[doc(hidden)]
-pub mod probes;
 #[doc(hidden)]
 pub mod recording;
-#[cfg(feature = "internal")]
-pub mod recovery;
 #[cfg(feature = "internal")]
 pub mod redirects;
 #[doc(hidden)]
@@ -158,35 +132,88 @@ pub mod released;
 #[doc(hidden)]
 pub mod renamed;
 #[doc(hidden)]
-pub mod rng;
-#[doc(hidden)]
 pub mod schema;
-pub mod stage;
-pub mod start;
-pub mod storage;
-#[doc(hidden)]
-pub mod tight_limits;
-pub mod time;
 pub mod txn;
 #[cfg(feature = "internal")]
 pub mod usage;
-pub mod view;
 #[doc(hidden)]
 pub mod watch;
 
 mod alarm;
 mod apply;
-mod evidence;
-mod identity;
-mod invariants;
-mod lease_ids;
 mod raft;
 mod replica;
 mod requests;
 mod state;
 mod upkeep;
 
+// These four folders only group files. The path of each module in them is directly below the crate.
+mod budgets;
+mod cluster;
+mod testing;
+mod types;
+
+#[doc(inline)]
+pub use budgets::disk_budget;
+#[doc(inline)]
+pub use budgets::memory_budget;
+#[doc(inline)]
+pub use cluster::address_book;
+#[doc(inline)]
+pub use cluster::autopilot;
+use cluster::evidence;
+use cluster::identity;
+#[cfg(feature = "internal")]
+#[doc(inline)]
+pub use cluster::lifecycle;
+#[cfg(feature = "internal")]
+#[doc(inline)]
+pub use cluster::recovery;
+#[doc(inline)]
+pub use cluster::start;
+#[cfg(planted)]
 #[doc(hidden)]
+pub use testing::mutants;
+#[cfg(planted)]
+#[doc(hidden)]
+pub use testing::planted;
+#[doc(hidden)]
+pub use testing::probes;
+#[doc(hidden)]
+pub use testing::tight_limits;
+#[doc(inline)]
+pub use types::config;
+#[doc(inline)]
+pub use types::counters;
+#[doc(inline)]
+pub use types::error;
+#[doc(inline)]
+pub use types::history;
+#[doc(inline)]
+pub use types::ids;
+#[doc(inline)]
+pub use types::input;
+use types::invariants;
+use types::lease_ids;
+#[doc(inline)]
+pub use types::limits;
+#[doc(inline)]
+pub use types::machine;
+#[doc(inline)]
+pub use types::output;
+#[doc(inline)]
+pub use types::peer;
+#[doc(hidden)]
+pub use types::rng;
+#[doc(inline)]
+pub use types::stage;
+#[doc(inline)]
+pub use types::storage;
+#[doc(inline)]
+pub use types::time;
+#[doc(inline)]
+pub use types::view;
+
 #[cfg(feature = "internal")]
 #[doc(hidden)]
 pub use apply::etcd_log;

@@ -10,7 +10,7 @@
 //!                `------ observers ---'            oracles check; a trace hash identifies the run
 //! ```
 //!
-//! Reading order: [`plan`], `node`, `driver`, `member_loop`, `order`, `life`, `outputs`, `faults`,
+//! Reading order: [`plan`], `node`, `driver`, `member_loop`, `order`, `lifecycle`, `outputs`, `faults`,
 //! `losses`, `mistakes`, `machines`, `limits`, `kept`, `remedies`, `client`, `actors`,
 //! `operator`, `membership`, `join`, `liveness_phase`, `rest`, [`run`](mod@run).
 //!
@@ -26,99 +26,73 @@
 // Deprecated aliases.
 pub use crate::renamed::in_world::*;
 
-mod actors;
-mod aim;
-mod auth_admin;
-mod backups;
-mod beside_etcd;
-pub mod bucket;
-mod calm;
+mod backup;
+mod checks;
 pub(crate) mod client;
-#[doc(hidden)]
-pub mod clock;
-mod conditions;
-mod delivery;
-mod describe;
-#[doc(hidden)]
-pub mod disk;
-#[doc(hidden)]
-pub mod driver;
-mod erased;
-mod event;
-mod exchanges;
-pub mod factory;
+mod engine;
 mod faults;
-mod forks;
-mod host;
-mod inbox;
 mod join;
-mod kept;
-mod last_requests;
-mod leadership;
-mod life;
-mod limit_changes;
-mod limits;
-pub(crate) mod liveness_checks;
-mod liveness_phase;
-mod losses;
-mod machines;
-#[doc(hidden)]
-pub mod member_config;
-mod member_loop;
-mod membership;
-mod mistakes;
-#[doc(hidden)]
-pub mod network;
-#[doc(hidden)]
-pub mod node;
-pub mod observe;
-#[cfg(feature = "internal")]
-pub mod onset;
-mod operator;
-mod order;
-mod outputs;
-mod plain_text;
+mod links;
+mod members;
+mod observations;
+mod operations;
 pub mod plan;
-pub(crate) mod proposals;
-#[doc(hidden)]
-pub mod queue;
-mod read_fault;
-mod recorded;
 #[doc(hidden)]
 pub mod recording;
-mod releases;
-mod remedies;
-mod rest;
-#[doc(hidden)]
-pub mod restores;
-#[doc(hidden)]
-pub mod rng;
-pub mod run;
-pub mod shell_observation;
-mod single;
-mod spin;
-pub mod steps;
-mod strays;
-#[doc(hidden)]
-pub mod table;
-#[doc(hidden)]
-pub mod times;
+mod storage;
 pub mod toy;
-pub mod trace;
-mod troubles;
-pub(crate) mod turns;
-mod twin;
-mod upkeep;
-mod wrong_requests;
+
+#[doc(inline)]
+pub use backup::bucket;
+#[doc(hidden)]
+pub use backup::restores;
+#[doc(hidden)]
+pub use backup::times;
+#[cfg(feature = "internal")]
+#[doc(inline)]
+pub use checks::first_error;
+pub(crate) use checks::liveness_checks;
+#[doc(hidden)]
+pub use engine::driver;
+#[doc(inline)]
+pub use engine::factory;
+#[doc(hidden)]
+pub use engine::queue;
+#[doc(hidden)]
+pub use engine::rng;
+#[doc(inline)]
+pub use engine::run;
+#[doc(inline)]
+pub use engine::steps;
+#[doc(inline)]
+pub use engine::trace;
+#[doc(hidden)]
+pub use links::network;
+#[doc(hidden)]
+pub use members::clock;
+#[doc(hidden)]
+pub use members::member_config;
+#[doc(hidden)]
+pub use members::node;
+pub(crate) use members::proposals;
+pub(crate) use members::turns;
+#[doc(inline)]
+pub use observations::observe;
+#[doc(inline)]
+pub use observations::shell_observation;
+#[doc(hidden)]
+pub use storage::disk;
+#[doc(hidden)]
+pub use storage::table;
 
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use crate::released::Build;
+#[doc(hidden)]
+pub use operations::upkeep::superfluous;
 pub use plan::{Plan, Schedule, Shape};
 pub use run::{Report, find_divergence, run};
 pub use trace::Wanted;
-#[doc(hidden)]
-pub use upkeep::superfluous;
 
 #[cfg(test)]
 mod tests;

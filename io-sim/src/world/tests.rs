@@ -3,11 +3,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::ids::MemberId;
 use quorate_core::time::Time;
 
-use super::observe::{CallId, Observation, Observer, Outcome, Verdict, Violation};
 use super::plan::{Fault, Setup, TimedFault};
-use super::run::Report;
 use super::toy::{Planted, ToyFactory};
 use super::{Plan, Schedule, Shape, Wanted, find_divergence, run};
+use crate::world::observe::{CallId, Observation, Observer, Outcome, Verdict, Violation};
+use crate::world::run::Report;
 
 const SHAPE: Shape = Shape { seconds: 20, rate: 60, snapshot_count: 50, ..Shape::R3 };
 

@@ -7,7 +7,7 @@ use quorate_core::backup::unattended::Request;
 use quorate_core::member::Facts;
 
 use crate::transport::Dialer;
-use crate::transport::peers::SharedLife;
+use crate::transport::peers::SharedLifecycle;
 
 /// The peer URLs of a machine, and its `--join`.
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ pub(crate) struct Addresses {
 pub(crate) struct Host {
     pub(crate) addresses: Addresses,
     pub(crate) dialer: Dialer,
-    pub(crate) life: Arc<SharedLife>,
+    pub(crate) lifecycle: Arc<SharedLifecycle>,
     /// `--restore-from`, and the flags beside it.
     pub(crate) restore: Option<Request>,
 }

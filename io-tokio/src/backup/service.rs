@@ -16,7 +16,7 @@ use quorate_core::backup::{
 };
 use quorate_core::disk_budget::Work;
 use quorate_core::time::Time;
-use quorate_core::{Machine as _, Request, life};
+use quorate_core::{Machine as _, Request, lifecycle};
 use tokio::runtime::Handle;
 use tracing::{error, info, warn};
 
@@ -292,7 +292,7 @@ impl Driver {
                  shows where it began"
             ),
             Notice::Superseded(successor) => {
-                self.host.life.handle(life::Input::Superseded(successor));
+                self.host.lifecycle.handle(lifecycle::Input::Superseded(successor));
             }
             Notice::Branch(origin) => self.begin_timeline(&origin),
             _ => {}

@@ -4,18 +4,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::life::Output;
+use quorate_core::lifecycle::Output;
 use quorate_core::membership::MemberRecord;
 use quorate_core::start::{BlankLog, Decision, Flags, Start, StartRefusal};
 use tracing::info;
 
-use super::life::LifeTask;
+use super::lifecycle::LifecycleTask;
 use super::{Bootstrap, BootstrapError, Restorer, join, show, texts};
 use crate::cli::settings::Settings;
 use crate::disk::set_aside;
 use crate::transport::bind::Bound;
 use crate::transport::listen::Connections;
-use crate::transport::peers::{SharedLife, take_greetings};
+use crate::transport::peers::{SharedLifecycle, take_greetings};
 use crate::transport::{Dialer, IoThreads};
 
 /// Time in which requests that have arrived are still answered.
@@ -37,18 +37,18 @@ impl Network<'_> {
     async fn decide(
         self,
         settings: &Settings,
-        life: &Arc<SharedLife>,
+        lifecycle: &Arc<SharedLifecycle>,
         restorer: Option<&Restorer>,
     ) -> Result<Bootstrap, String> {
         let ports: Result<Vec<Bound>, _> = self.ports.iter().map(Bound::try_clone).collect();
         let ports = ports.map_err(|error| format!("cannot listen for other members: {error}"))?;
         let connections = Connections::default();
         let deciding = async {
-            let outcome = decide(settings, life, self.dialer, restorer).await;
+            let outcome = decide(settings, lifecycle, self.dialer, restorer).await;
             connections.drain(DRAIN_MAX).await;
             outcome
         };
-        let listening = take_greetings(ports, life, &connections, self.threads);
+        let listening = take_greetings(ports, lifecycle, &connections, self.threads);
         match tokio::join!(biased; listening, deciding).1 {
             Err(StartRefusal::Contradiction(advice)) => Err(advice),
             outcome => conclude(settings, self.dialer, outcome).await.map_err(|it| it.to_string()),
@@ -62,15 +62,15 @@ impl Network<'_> {
 /// Why it cannot start, and what to do.
 pub(crate) async fn first_start(
     settings: &Settings,
-    life: &Arc<SharedLife>,
+    lifecycle: &Arc<SharedLifecycle>,
     log: Option<BlankLog>,
     network: Network<'_>,
     restorer: Option<&Restorer>,
 ) -> Result<Bootstrap, String> {
     if settings.has_join() {
         let former = set_aside::former_cluster(&settings.data_dir).map_err(|fault| fault.what)?;
-        life.with(|life, now| life.join(log, former, now));
-        let found = network.decide(settings, life, restorer).await?;
+        lifecycle.with(|lifecycle, now| lifecycle.join(log, former, now));
+        let found = network.decide(settings, lifecycle, restorer).await?;
         let verb = if found.is_new { "founds" } else { "joins" };
         info!("this machine {verb} cluster {} as member {}", found.cluster, found.member);
         return Ok(found);
@@ -84,8 +84,8 @@ pub(crate) async fn first_start(
         }
         _ => Start::new(flags, log, now),
     };
-    life.with(|life, now| life.start(start(now)));
-    network.decide(&settings, life, None).await
+    lifecycle.with(|lifecycle, now| lifecycle.start(start(now)));
+    network.decide(&settings, lifecycle, None).await
 }
 
 /// The machine's flags, for the cluster that the settings name.
@@ -98,11 +98,11 @@ pub(super) fn flags(settings: &Settings, named: Bootstrap) -> Flags {
 /// Runs the machine until it has decided.
 pub(super) async fn decide(
     settings: &Settings,
-    life: &Arc<SharedLife>,
+    lifecycle: &Arc<SharedLifecycle>,
     dialer: &Dialer,
     restorer: Option<&Restorer>,
 ) -> Result<Decision, StartRefusal> {
-    let mut task = LifeTask::new(life, dialer, &settings.advertise_peer);
+    let mut task = LifecycleTask::new(lifecycle, dialer, &settings.advertise_peer);
     let mut input = None;
     loop {
         task.turn(input);

@@ -1,4 +1,4 @@
-//! Executes the outputs of the core's [`Life`](quorate_core::life::Life) while a member runs: it
+//! Executes the outputs of the core's [`Lifecycle`](quorate_core::lifecycle::Lifecycle) while a member runs: it
 //! finds out whether the member has lost its data, and whether its peers share its history.
 //!
 //! Corresponds to nothing in etcd, which refuses such a start or forgets what it acknowledged.
@@ -9,14 +9,14 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use quorate_core::config::Peer;
 use quorate_core::ids::MemberId;
-use quorate_core::life::{Identity, Input, Output};
+use quorate_core::lifecycle::{Identity, Input, Output};
 use quorate_core::member::{ReplicaInput, StateInput};
 use quorate_core::start::{Answer, Opened};
 use quorate_core::storage::LogContents;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::life::LifeTask;
+use super::lifecycle::LifecycleTask;
 use super::peers_of;
 use crate::address::Url;
 use crate::cli::settings::Settings;
@@ -24,7 +24,7 @@ use crate::disk::first_log::FirstLog;
 use crate::disk::identity::IdentityFile;
 use crate::driver::{CoreHandle, Loss};
 use crate::transport::Dialer;
-use crate::transport::peers::{MemberIdentity, Peers, SharedLife};
+use crate::transport::peers::{MemberIdentity, Peers, SharedLifecycle};
 
 /// Time between two attempts to write the directory's record.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
@@ -73,19 +73,19 @@ impl Others {
     /// the replica needs before its first turn.
     pub(crate) fn open(
         &self,
-        life: &Arc<SharedLife>,
+        lifecycle: &Arc<SharedLifecycle>,
         opened: Opened,
         log: &LogContents,
-    ) -> (LifeTask, Vec<ReplicaInput>) {
+    ) -> (LifecycleTask, Vec<ReplicaInput>) {
         let opened = Opened { peers: self.listed.clone(), ..opened };
-        life.with(|life, now| life.open(opened, log, &self.known, now));
+        lifecycle.with(|lifecycle, now| lifecycle.open(opened, log, &self.known, now));
         let (mut task, mut inputs) =
-            (LifeTask::new(life, &self.dialer, &self.own_urls), Vec::new());
+            (LifecycleTask::new(lifecycle, &self.dialer, &self.own_urls), Vec::new());
         while let Some(output) = task.poll_output() {
             let file = self.first_log.identity();
             match output {
                 Output::Record(identity) => match file.write(&identity) {
-                    Ok(()) => life.handle(Input::Recorded),
+                    Ok(()) => lifecycle.handle(Input::Recorded),
                     Err(_) => task.pending.push(record(file, identity).boxed()),
                 },
                 Output::ToReplica(input) => inputs.push(input),
@@ -94,19 +94,19 @@ impl Others {
         }
         // The streams open now, and greet with the record.
         self.peers.names().learn(self.known.iter().map(|it| (it.id, &*it.name, &*it.peer_urls)));
-        self.peers.set_life(life);
-        life.refresh();
+        self.peers.set_lifecycle(lifecycle);
+        lifecycle.refresh();
         (task, inputs)
     }
 
     /// Runs the machine until it stops the member.
     pub(crate) async fn run(
         self,
-        mut task: LifeTask,
+        mut task: LifecycleTask,
         mut losses: Losses,
         core: CoreHandle,
     ) -> Diverged {
-        task.life.follow(core.clone());
+        task.lifecycle.follow(core.clone());
         let mut input = None;
         loop {
             task.turn(input);

@@ -8,7 +8,7 @@
 //!
 //! Other ways to start:
 //! - `first_start`: lets the core decide between founding and joining, with `questions` to peers.
-//! - `life`: drives the core's machine for that, and for `lost`.
+//! - `lifecycle`: drives the core's machine for that, and for `lost`.
 //! - `restorer`: reads the backup meanwhile, if the core asks for that.
 //! - `join`: finds the members that run etcd.
 //! - `discovery`: finds the other members at a discovery service, if the flags name none.
@@ -29,7 +29,7 @@ mod discovery;
 mod first_start;
 pub mod force_new_cluster;
 mod join;
-mod life;
+mod lifecycle;
 pub mod lost;
 mod questions;
 pub mod replay;
@@ -47,14 +47,14 @@ use std::sync::Arc;
 
 use quorate_core::config::Peer;
 use quorate_core::ids::{ClusterId, MemberId};
-use quorate_core::life::{Identity, Life};
+use quorate_core::lifecycle::{Identity, Lifecycle};
 use quorate_core::start::Start;
 
 use crate::address::{Address, Url};
 use crate::cli::settings::Settings;
 use crate::resolver;
 use crate::transport::Dialer;
-use crate::transport::peers::SharedLife;
+use crate::transport::peers::SharedLifecycle;
 
 /// The initial cluster, as this member sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,20 +159,21 @@ impl Bootstrap {
         if settings.is_new_cluster {
             return Ok(named);
         }
-        let (life, flags) = (new_life(&settings, None), first_start::flags(&settings, named));
-        life.with(|life, now| life.start(Start::new(flags, None, now)));
-        let outcome = first_start::decide(&settings, &life, dialer, None).await;
+        let (lifecycle, flags) =
+            (new_lifecycle(&settings, None), first_start::flags(&settings, named));
+        lifecycle.with(|lifecycle, now| lifecycle.start(Start::new(flags, None, now)));
+        let outcome = first_start::decide(&settings, &lifecycle, dialer, None).await;
         first_start::conclude(&settings, dialer, outcome).await
     }
 }
 
 /// The machine of a process that begins, with the record of its directory if there is one.
-pub(crate) fn new_life(settings: &Settings, stored: Option<Identity>) -> Arc<SharedLife> {
+pub(crate) fn new_lifecycle(settings: &Settings, stored: Option<Identity>) -> Arc<SharedLifecycle> {
     let mut autopilot = settings.autopilot.clone();
     // A member without --join needs these, too.
     autopilot.name.clone_from(&settings.name);
     autopilot.election_timeout = settings.election_timeout;
-    SharedLife::new(Life::new(autopilot, stored, rand::random()))
+    SharedLifecycle::new(Lifecycle::new(autopilot, stored, rand::random()))
 }
 
 /// Returns the cluster that the flags, DNS or a discovery service name, and the settings with the

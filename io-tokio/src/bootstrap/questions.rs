@@ -11,7 +11,7 @@ use bytes::Bytes;
 use http::Request;
 use http_body_util::{BodyExt as _, Full, Limited};
 use quorate_core::ids::ClusterId;
-use quorate_core::life::Input;
+use quorate_core::lifecycle::Input;
 use quorate_core::membership::MemberRecord;
 use quorate_core::start::Question;
 use serde_json::Value;

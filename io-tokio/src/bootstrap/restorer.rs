@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use quorate_core::life::Input;
+use quorate_core::lifecycle::Input;
 use quorate_core::start::Decision;
 use tokio::sync::oneshot;
 

@@ -25,7 +25,7 @@ use crate::http::{MEMBER_STATUS, member_status};
 use crate::metrics::Metrics;
 use crate::status;
 use crate::transport::Dialer;
-use crate::transport::peers::SharedLife;
+use crate::transport::peers::SharedLifecycle;
 use crate::transport::peers::{Versions, versions_of};
 
 /// Timeout for a member's answer.
@@ -48,19 +48,19 @@ pub struct MemberPoll {
     core: CoreHandle,
     metrics: Arc<Metrics>,
     dialer: Dialer,
-    life: Option<Arc<SharedLife>>,
+    lifecycle: Option<Arc<SharedLifecycle>>,
     last: Mutex<Option<(Instant, Bytes)>>,
 }
 
 impl MemberPoll {
     /// Polls from this member, with this dialer for the others.
     pub fn new(core: CoreHandle, metrics: Arc<Metrics>, dialer: Dialer) -> Self {
-        Self { core, metrics, dialer, life: None, last: Mutex::default() }
+        Self { core, metrics, dialer, lifecycle: None, last: Mutex::default() }
     }
 
     /// Adds what the member's autopilot does next.
-    pub(crate) fn with_life(self, life: Option<Arc<SharedLife>>) -> Self {
-        Self { life, ..self }
+    pub(crate) fn with_lifecycle(self, lifecycle: Option<Arc<SharedLifecycle>>) -> Self {
+        Self { lifecycle, ..self }
     }
 
     /// The status of all members as JSON.
@@ -88,10 +88,9 @@ impl MemberPoll {
             let member = format!("{:x}", alarm.member_id);
             json!({ "member": member, "alarm": alarm.alarm().as_str_name() })
         });
-        let status = self
-            .life
-            .as_ref()
-            .and_then(|life| life.with_autopilot(|it, now| it.is_on().then(|| it.status(now)))?);
+        let status = self.lifecycle.as_ref().and_then(|lifecycle| {
+            lifecycle.with_autopilot(|it, now| it.is_on().then(|| it.status(now)))?
+        });
         let plan = status.map(
             |it| json!({ "voters": it.voters, "votersWanted": it.voters_wanted, "next": it.next }),
         );

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use quorate_core::error::StorageFault;
-use quorate_core::life::Identity;
+use quorate_core::lifecycle::Identity;
 use tracing::warn;
 
 use super::{remove_if_present, replace_file, wal};

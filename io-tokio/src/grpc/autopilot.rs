@@ -26,8 +26,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl ServiceContext {
     fn with_autopilot<T>(&self, act: impl FnOnce(&mut Autopilot, Time) -> T) -> Result<T, Status> {
-        let life = self.peers.as_ref().and_then(|peers| peers.life());
-        life.and_then(|life| life.with_autopilot(act)).ok_or_else(|| status(Refusal::NotCapable))
+        let lifecycle = self.peers.as_ref().and_then(|peers| peers.lifecycle());
+        lifecycle
+            .and_then(|lifecycle| lifecycle.with_autopilot(act))
+            .ok_or_else(|| status(Refusal::NotCapable))
     }
 
     /// Admits a change of the roster, and returns the time at which it must be in force.

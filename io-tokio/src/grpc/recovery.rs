@@ -1,5 +1,5 @@
 //! The calls that a member answers without a leader: its status, and its recovery. The core
-//! [decides](quorate_core::life::recovery) each step of that.
+//! [decides](quorate_core::lifecycle::recovery) each step of that.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use quorate_core::auth::AuthStore;
 use quorate_core::backup::Inventory;
 use quorate_core::error::Refusal;
 use quorate_core::ids::MemberId;
-use quorate_core::life::recovery::{self, Attempt, Force, Step};
+use quorate_core::lifecycle::recovery::{self, Attempt, Force, Step};
 use quorate_core::recovery::Revisions;
 use quorate_proto::etcdserverpb::QuorateClusterStatus;
 use tokio::sync::SetOnce;
@@ -22,7 +22,7 @@ use crate::backup::{Addresses, BackupSettings, now_ms};
 use crate::client::cluster_page;
 use crate::status::status;
 use crate::transport::Dialer;
-use crate::transport::peers::SharedLife;
+use crate::transport::peers::SharedLifecycle;
 
 /// A member that takes longer to promise counts as lost.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -53,14 +53,15 @@ async fn list(backup: BackupSettings) -> Result<Inventory, String> {
 }
 
 impl ServiceContext {
-    fn life_and_dialer(&self) -> Result<(&SharedLife, &Dialer), Status> {
-        let both = self.peers.as_ref().and_then(|peers| Some((&**peers.life()?, peers.dialer())));
+    fn lifecycle_and_dialer(&self) -> Result<(&SharedLifecycle, &Dialer), Status> {
+        let both =
+            self.peers.as_ref().and_then(|peers| Some((&**peers.lifecycle()?, peers.dialer())));
         both.ok_or_else(|| status(Refusal::NotCapable))
     }
 
     /// The cluster as this member sees it.
     pub(super) fn cluster_status(&self) -> Result<QuorateClusterStatus, Status> {
-        self.life_and_dialer().map(|(life, dialer)| life.status(dialer))
+        self.lifecycle_and_dialer().map(|(lifecycle, dialer)| lifecycle.status(dialer))
     }
 
     /// Accepts the recovery of this member, if the caller and the cluster's state allow it.
@@ -75,10 +76,13 @@ impl ServiceContext {
         let audited = self.audit_request("Recover", &request, |()| detail.to_owned()).await;
         let recovering = async {
             self.check_call(&request, AuthStore::check_root).await?;
-            let (life, dialer) = self.life_and_dialer()?;
+            let (lifecycle, dialer) = self.lifecycle_and_dialer()?;
             let mut attempt = Attempt::new(force, backup.is_some());
             let revisions = loop {
-                match life.with(|life, now| attempt.advance(life, now)).map_err(refuse)? {
+                match lifecycle
+                    .with(|lifecycle, now| attempt.advance(lifecycle, now))
+                    .map_err(refuse)?
+                {
                     Step::ListBackup => {
                         let backup = backup.expect("only a member with a backup lists it");
                         self.compare_with(&mut attempt, backup, dialer).await?;
@@ -129,7 +133,9 @@ impl ServiceContext {
         let Some(member) = command.strip_prefix(&start).and_then(|id| id.parse().ok()) else {
             return Err(Status::invalid_argument("this is a peer port; name a client port"));
         };
-        let (life, _) = self.life_and_dialer()?;
-        life.with(|life, now| life.promise_recovery(now, MemberId(member))).map_err(Status::aborted)
+        let (lifecycle, _) = self.lifecycle_and_dialer()?;
+        lifecycle
+            .with(|lifecycle, now| lifecycle.promise_recovery(now, MemberId(member)))
+            .map_err(Status::aborted)
     }
 }

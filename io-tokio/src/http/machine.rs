@@ -11,7 +11,7 @@ use http::header::{CONTENT_TYPE, HeaderValue, ORIGIN};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use prost::Message as _;
-use quorate_core::life::recovery::Force;
+use quorate_core::lifecycle::recovery::Force;
 use quorate_proto::etcdserverpb::quorate_cluster_server::QuorateCluster;
 use quorate_proto::etcdserverpb::{QuorateClusterRequest, QuorateClusterStatus};
 use serde_json::Value;
@@ -25,12 +25,12 @@ use crate::grpc::{Recovery, ServiceContext, own_limits};
 use crate::metrics::{self, Metrics};
 use crate::mutex::Mutex;
 use crate::transport::Dialer;
-use crate::transport::peers::SharedLife;
+use crate::transport::peers::SharedLifecycle;
 
 /// The progress of one run of a member.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    life: Mutex<Weak<SharedLife>>,
+    lifecycle: Mutex<Weak<SharedLifecycle>>,
     pub(crate) recovery: Recovery,
     /// Whether the machine of a removed member waits for space on its disk.
     pub(crate) needs_space: AtomicBool,
@@ -38,8 +38,8 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// Lets the pages show the findings of this machine.
-    pub(crate) fn show(&self, life: &Arc<SharedLife>) {
-        *self.life.lock() = Arc::downgrade(life);
+    pub(crate) fn show(&self, lifecycle: &Arc<SharedLifecycle>) {
+        *self.lifecycle.lock() = Arc::downgrade(lifecycle);
     }
 }
 
@@ -64,8 +64,8 @@ impl MachinePages {
     }
 
     fn status(&self) -> QuorateClusterStatus {
-        if let Some(life) = self.progress.life.lock().upgrade() {
-            return life.status(&self.dialer);
+        if let Some(lifecycle) = self.progress.lifecycle.lock().upgrade() {
+            return lifecycle.status(&self.dialer);
         }
         let mut status = QuorateClusterStatus::default();
         status.leaderless_name.clone_from(&self.name);

@@ -12,12 +12,12 @@
 #[doc(hidden)]
 pub use crate::released::in_member::*;
 
-mod life;
+mod lifecycle;
 mod sick_disk;
 mod starting;
 
-pub(crate) use life::Stop;
-pub use life::{Ended, Member, Stopped};
+pub(crate) use lifecycle::Stop;
+pub use lifecycle::{Ended, Member, Stopped};
 use starting::{Loaded, Starting};
 
 use std::path::PathBuf;
@@ -67,7 +67,7 @@ use crate::memory;
 use crate::metrics::Metrics;
 use crate::recording::{Recorder, record};
 use crate::test_points;
-use crate::transport::peers::{self, Chunks, Peers, SharedLife, Snapshots};
+use crate::transport::peers::{self, Chunks, Peers, SharedLifecycle, Snapshots};
 use crate::transport::{Dialer, IoThreads};
 
 /// How long the loops may take to stop, if the process ends with them.
@@ -150,9 +150,9 @@ pub(crate) fn open_at(
     let backup = backup.transpose()?;
     let (runtime, dialer) = (network.threads.next(), network.dialer);
     let stored = dir.first_log().identity().read().map_err(fault)?.filter(|_| dir.is_initialised());
-    let life = bootstrap::new_life(settings, stored);
-    opening.progress.show(&life);
-    let starting = Starting { settings, dir: &dir, life: &life, network, opening };
+    let lifecycle = bootstrap::new_lifecycle(settings, stored);
+    opening.progress.show(&lifecycle);
+    let starting = Starting { settings, dir: &dir, lifecycle: &lifecycle, network, opening };
     let Loaded { config, known, clock, found, state, recorder, log } = starting.load()?;
     let opened = Opened::of(&config, &log, state.history(), Vec::new());
     let own = peers::MemberIdentity { cluster: config.cluster, member: config.member };
@@ -161,7 +161,7 @@ pub(crate) fn open_at(
     peers.keep_etcd_members(dir.etcd_members(), &config.etcd_members);
     let others =
         Others::of(settings, &known, (own, dialer.clone()), Arc::clone(&peers), dir.first_log());
-    let (task, inputs) = others.open(&life, opened, &log);
+    let (task, inputs) = others.open(&lifecycle, opened, &log);
     let mut replica = Replica::open(&config, found.stored, log, clock.now()).map_err(fault)?;
     inputs.into_iter().for_each(|input| replica.handle(clock.now(), input));
     let observer = DriverLog::of(&config, peers.names(), metrics, settings.timeout.apply);
@@ -183,13 +183,13 @@ pub(crate) fn open_at(
     let end = prepared.panic_reporter("backup");
     let running = prepared.start(runtime).map_err(fault)?;
     let core = running.core.clone();
-    let host = backup_host(settings, dialer, &life);
+    let host = backup_host(settings, dialer, &lifecycle);
     let start =
         |it: backup::Service| it.start(core.clone(), host, Arc::clone(metrics), runtime, end);
     let backup = backup.map(start);
-    let snapshots = CoreSnapshots { core: core.clone(), life: Arc::clone(&life) };
+    let snapshots = CoreSnapshots { core: core.clone(), lifecycle: Arc::clone(&lifecycle) };
     let inbound = peers.attach(Arc::new(core.clone()), Arc::new(snapshots));
-    let rejoins = settings.has_join().then_some(life);
+    let rejoins = settings.has_join().then_some(lifecycle);
     let checks = others.run(task, losses, core.clone());
     let stopped = runtime.spawn(background::catch_task("life", checks));
     let ended = until_end(running.fatal(), stopped, core.clone(), dir.member().to_owned(), rejoins);
@@ -222,7 +222,7 @@ async fn until_end(
     stopped: JoinHandle<Option<Diverged>>,
     core: CoreHandle,
     folder: PathBuf,
-    rejoins: Option<Arc<SharedLife>>,
+    rejoins: Option<Arc<SharedLifecycle>>,
 ) -> Stopped {
     let leave = || rejoins?.with_autopilot(|it, _| (it.leave(), it.is_removed_by_recovery()));
     let Diverged { advice, is_lasting } = tokio::select! {
@@ -263,11 +263,15 @@ fn prepare_loops(
     }
 }
 
-fn backup_host(settings: &Settings, dialer: &Dialer, life: &Arc<SharedLife>) -> backup::Host {
+fn backup_host(
+    settings: &Settings,
+    dialer: &Dialer,
+    lifecycle: &Arc<SharedLifecycle>,
+) -> backup::Host {
     backup::Host {
         addresses: settings.addresses(),
         dialer: dialer.clone(),
-        life: Arc::clone(life),
+        lifecycle: Arc::clone(lifecycle),
         restore: settings.restore.as_ref().map(|restore| restore.request),
     }
 }
@@ -441,15 +445,15 @@ fn configure(
 /// Snapshots taken apart and put together by the disk.
 struct CoreSnapshots {
     core: CoreHandle,
-    life: Arc<SharedLife>,
+    lifecycle: Arc<SharedLifecycle>,
 }
 
 impl CoreSnapshots {
     /// Whether the core takes a complete snapshot at that index and revision.
     fn admits(&self, index: LogIndex, revision: i64) -> bool {
         let Ok(view) = Handle::current().block_on(self.core.view()) else { return false };
-        let is_admitted = self.life.lock().admits_snapshot(&view, index, revision);
-        self.life.changed.notify_one();
+        let is_admitted = self.lifecycle.lock().admits_snapshot(&view, index, revision);
+        self.lifecycle.changed.notify_one();
         is_admitted
     }
 }

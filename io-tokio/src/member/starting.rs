@@ -22,13 +22,13 @@ use crate::disk::recovery::Recovered;
 use crate::disk::without_join::WithoutJoin;
 use crate::disk::{DataDir, MemberIdentity, faults, recovery, wal};
 use crate::recording::Recorder;
-use crate::transport::peers::SharedLife;
+use crate::transport::peers::SharedLifecycle;
 
 /// A process that has locked its data directory.
 pub(super) struct Starting<'a> {
     pub(super) settings: &'a Settings,
     pub(super) dir: &'a DataDir,
-    pub(super) life: &'a Arc<SharedLife>,
+    pub(super) lifecycle: &'a Arc<SharedLifecycle>,
     pub(super) network: Network<'a>,
     pub(super) opening: &'a Opening,
 }
@@ -118,13 +118,13 @@ impl Starting<'_> {
 
     /// Lets the core decide what a member without entries becomes, and prepares the disk for that.
     fn begin(&self, log: Option<BlankLog>) -> Result<Bootstrap, String> {
-        let Self { settings, life, network, opening, .. } = *self;
+        let Self { settings, lifecycle, network, opening, .. } = *self;
         let fault = |fault: StorageFault| fault.what;
         let restorer = settings.restore.clone().map(|from| {
             let owner = settings.addresses().owner(network.dialer, None);
             Restorer::new(RestoreSettings { owner, ..from }, self.dir.member())
         });
-        let deciding = bootstrap::first_start(settings, life, log, network, restorer.as_ref());
+        let deciding = bootstrap::first_start(settings, lifecycle, log, network, restorer.as_ref());
         let decided = network.threads.next().block_on(async {
             tokio::select! {
                 biased;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_core::config::Peer;
-use quorate_core::life::Life;
+use quorate_core::lifecycle::Lifecycle;
 use quorate_core::start::Opened;
 use tracing::error;
 
@@ -13,7 +13,7 @@ use crate::bootstrap::{Bootstrap, BootstrapError};
 use crate::disk::first_log::FirstLog;
 use crate::driver::CoreHandle;
 use crate::transport::Dialer;
-use crate::transport::peers::{MemberIdentity, Peers, SharedLife};
+use crate::transport::peers::{MemberIdentity, Peers, SharedLifecycle};
 
 #[deprecated(note = "use `Member::open`, which also looks for a running cluster")]
 pub async fn bootstrap(settings: &Settings, dialer: &Dialer) -> Result<Bootstrap, BootstrapError> {
@@ -43,9 +43,10 @@ impl Others {
         let MemberIdentity { cluster, member } = self.own;
         let opened = Opened { cluster, member, may_be_first, ..Opened::default() };
         let stored = self.first_log.identity().read().unwrap_or_default();
-        let life = SharedLife::new(Life::new(<_>::default(), stored, rand::random()));
-        life.follow(core.clone());
-        let (task, inputs) = self.open(&life, opened, &<_>::default());
+        let lifecycle =
+            SharedLifecycle::new(Lifecycle::new(<_>::default(), stored, rand::random()));
+        lifecycle.follow(core.clone());
+        let (task, inputs) = self.open(&lifecycle, opened, &<_>::default());
         inputs.into_iter().for_each(|input| core.send_to_replica(input));
         let advice = self.run(task, losses, core).await.advice;
         error!(error = advice, "this member stops serving");

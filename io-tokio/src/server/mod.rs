@@ -48,7 +48,7 @@ use crate::queue_limits::{ARRIVING_BYTES_MAX, REPLY_BYTES_MAX};
 use crate::spans::Spans;
 use crate::tokens::Tokens;
 use crate::transport::listen::{Connections, Http2};
-use crate::transport::peers::SharedLife;
+use crate::transport::peers::SharedLifecycle;
 use crate::transport::peers::{Inbound, PeerPort, Peers};
 use crate::transport::{Dialer, IoThreads};
 use crate::units::show_duration;
@@ -115,7 +115,7 @@ struct Responders {
     services: Services,
     inbound: Inbound,
     console: Option<Console>,
-    life: Option<Arc<SharedLife>>,
+    lifecycle: Option<Arc<SharedLifecycle>>,
 }
 
 impl<'a> MemberServer<'a> {
@@ -161,10 +161,10 @@ impl<'a> MemberServer<'a> {
                 early.pages.context.get_or_init(|| context.clone());
             }
             let services = Services::with_backup(context, self.backup_control.clone());
-            let life = peers.life().cloned();
+            let lifecycle = peers.lifecycle().cloned();
             let console = self.settings.has_console.then(|| self.console(&core, &services, &peers));
             let usage = services.usage().clone();
-            let responders = Responders { services, inbound, console, life };
+            let responders = Responders { services, inbound, console, lifecycle };
             let serving = async {
                 tokio::join!(
                     follow_members(&core, &peers),
@@ -211,13 +211,13 @@ impl<'a> MemberServer<'a> {
         connections: &Connections,
         on_ready: impl FnOnce(),
     ) {
-        let Responders { services, inbound, console, life } = responders;
+        let Responders { services, inbound, console, lifecycle } = responders;
         let bare = self.bare_port(core, Surface::Peer);
         let peer = Arc::new(Port {
             etcd: Some(inbound.etcd(core.clone())),
             grpc: Some(PeerPort::new(inbound)),
             http2: Http2::with_streams(u32::MAX),
-            pages: bare.pages.map(|pages| pages.with_life(life)),
+            pages: bare.pages.map(|pages| pages.with_lifecycle(lifecycle)),
             ..bare
         });
         let metrics = Arc::new(Port { console, ..self.bare_port(core, Surface::Metrics) });
@@ -303,7 +303,7 @@ impl<'a> MemberServer<'a> {
 
     fn console(&self, core: &CoreHandle, services: &Services, peers: &Peers) -> Console {
         let rounds = MemberPoll::new(core.clone(), self.metrics.clone(), self.dialer.clone())
-            .with_life(peers.life().cloned());
+            .with_lifecycle(peers.lifecycle().cloned());
         let hosts = own_hosts(self.settings);
         let url = self.settings.console_discover_url.clone();
         let list = url.map(|url| ServiceList::new(url, self.dialer.clone()));
@@ -375,8 +375,8 @@ async fn follow_members(core: &CoreHandle, peers: &Peers) {
             known = members;
             peers.names().learn(known.iter().map(|m| (MemberId(m.id), &*m.name, &*m.peer_ur_ls)));
             let members = known.iter().map(|m| (MemberId(m.id), m.peer_ur_ls.clone()));
-            match peers.life() {
-                Some(life) => life.refresh(),
+            match peers.lifecycle() {
+                Some(lifecycle) => lifecycle.refresh(),
                 None => peers.set_members(members),
             }
             peers.forget_removed_members().await;

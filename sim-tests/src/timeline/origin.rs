@@ -1,13 +1,13 @@
 //! The events that made the state wrong, which may come long before the check that fails.
 //!
-//! Replays first look for the [onset](find_onset) of a wrong state. Some checks cannot be made
+//! Replays first look for the [onset](find_first_error) of a wrong state. Some checks cannot be made
 //! earlier, because they need a cluster at rest. For those, the plan is cut earlier and earlier.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use quorate_core::ids::MemberId;
-use quorate_io_sim::world::onset::{Onset, find_onset};
+use quorate_io_sim::world::first_error::{FirstError, find_first_error};
 use quorate_io_sim::world::{Plan, Schedule};
 
 use super::dumps::reword;
@@ -46,8 +46,8 @@ fn find<S: Scenario>(schedule: &Schedule, failure: &Failure) -> Option<Origin> {
         return None;
     }
     let suspect = named_in(failure.objection()).iter().find_map(Subject::member).map(MemberId);
-    if let Some(onset) = find_onset(schedule, &S::factory, failed_at, suspect) {
-        return Some(onset.into());
+    if let Some(first_error) = find_first_error(schedule, &S::factory, failed_at, suspect) {
+        return Some(first_error.into());
     }
     if failed_at <= schedule.plan.shape.seconds.saturating_mul(SECOND) {
         return None;
@@ -84,8 +84,8 @@ fn cut_before(schedule: &Schedule, end: u64) -> Schedule {
     cut
 }
 
-impl From<Onset> for Origin {
-    fn from(Onset { times, entries, member, what, .. }: Onset) -> Self {
+impl From<FirstError> for Origin {
+    fn from(FirstError { times, entries, member, what, .. }: FirstError) -> Self {
         Self::State {
             times: times.start() / 1_000..=times.end() / 1_000,
             entries: entries.collect(),

@@ -1,6 +1,6 @@
 //! Reads the trace of a run into a [`Picture`].
 //!
-//! The first character of each line names its type (`io-sim/src/world/describe.rs`). A message has
+//! The first character of each line names its type (`io-sim/src/world/engine/describe.rs`). A message has
 //! one line when it is sent and one when it arrives, with equal text; an arrival belongs to the
 //! oldest message that has not arrived.
 

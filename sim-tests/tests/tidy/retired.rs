@@ -99,7 +99,7 @@ const RELEASED: &[(&str, &[&str])] = &[
     // Keywords of schedules, stored names, an HTTP path and flags.
     ("benches/src/compare/cli.rs", &["door"]),
     ("io-sim/src/world/plan/text.rs", &["chore", "weather"]),
-    ("core/src/storage/mod.rs", &["heads"]),
+    ("core/src/types/storage/mod.rs", &["heads"]),
     ("io-tokio/src/disk/store/generation.rs", &["quorate_tally"]),
     ("io-tokio/", &["vitals", "mark_compacted"]),
 ];
@@ -235,7 +235,7 @@ mod tests {
     #[test]
     fn released_names_are_allowed_only_in_their_place() {
         assert!(found("core/src/renamed.rs", "type Pinch = u8;").is_empty());
-        assert!(found("core/src/storage/mod.rs", r#"let table = "heads";"#).is_empty());
-        assert_eq!(found("core/src/view.rs", r#"let table = "heads";"#), ["1 heads"]);
+        assert!(found("core/src/types/storage/mod.rs", r#"let table = "heads";"#).is_empty());
+        assert_eq!(found("core/src/types/view.rs", r#"let table = "heads";"#), ["1 heads"]);
     }
 }

@@ -40,7 +40,7 @@ async fn try_conduct(trial: &Arc<Trial>) -> Result<(), Over> {
     await_due(trial, now() + liveness_checks::TIMEOUT, "served", || check_served(trial)).await?;
     await_due(trial, now() + liveness_checks::TIMEOUT, "settled", || check_settled(trial)).await?;
     trial.state().phase = Phase::Resting;
-    let until = now() + liveness_checks::longest_life(&trial.plan.shape);
+    let until = now() + liveness_checks::longest_lease_time(&trial.plan.shape);
     let no_leases = || match now() < until && has_leases(trial) {
         true => Err(String::new()),
         false => Ok(()),

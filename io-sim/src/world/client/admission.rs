@@ -36,7 +36,7 @@ const ADDRESSES: usize = 4;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Something that waits for a rate.
-pub(in crate::world) enum Waiter {
+pub(crate) enum Waiter {
     Call(CallId, Box<Operation>),
     Stream(StreamId),
 }
@@ -81,7 +81,7 @@ fn address_of(client: usize) -> Ipv4Addr {
 
 impl<F: Factory, O: Observer> World<F, O> {
     /// Gives a process that starts its limiter, if it needs one.
-    pub(in crate::world) fn open_limiter(&mut self, node: usize) {
+    pub(crate) fn open_limiter(&mut self, node: usize) {
         if self.nodes[node].config.knows_limits && self.setup.iter().any(Setup::changes_limits) {
             self.clients.admissions.insert(node, Admissions::default());
         }
@@ -187,7 +187,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.queue.push(self.now() + pause.as_nanos() as u64, Class::Client, event);
     }
 
-    pub(in crate::world) fn readmit(&mut self, node: usize, waiter: Waiter) {
+    pub(crate) fn readmit(&mut self, node: usize, waiter: Waiter) {
         match waiter {
             Waiter::Call(call, operation) => {
                 // Its client may have left.
@@ -311,7 +311,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Follows the frames that begin and end watches. A refusal gets the limit's text.
-    pub(in crate::world) fn follow_frame(
+    pub(crate) fn follow_frame(
         &mut self,
         node: usize,
         stream: StreamId,

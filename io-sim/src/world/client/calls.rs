@@ -4,15 +4,15 @@ use quorate_core::Request;
 
 use super::redirects::Attempts;
 use super::{CallPurpose, OpenCall, ToMember};
-use crate::world::describe::Describe;
 use crate::world::driver::{Event, SECOND, World};
+use crate::world::engine::describe::Describe;
 use crate::world::factory::Factory;
 use crate::world::observe::{CallId, ClientId, Observation, Observer, Operation, Outcome};
 use crate::world::queue::Class;
 
 impl<F: Factory, O: Observer> World<F, O> {
     /// Sends a call to a member.
-    pub(in crate::world) fn call(
+    pub(crate) fn call(
         &mut self,
         client: usize,
         node: usize,
@@ -59,12 +59,12 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// The number of the next call.
-    pub(in crate::world) fn next_call(&mut self) -> u64 {
+    pub(crate) fn next_call(&mut self) -> u64 {
         self.clients.last_call += 1;
         self.clients.last_call
     }
 
-    pub(in crate::world) fn give_up(&mut self, call: u64) {
+    pub(crate) fn give_up(&mut self, call: u64) {
         self.end_at_member(CallId(call));
         self.conclude(CallId(call), Outcome::Unknown);
     }
@@ -84,7 +84,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Ends a call with an outcome, unless it already has one.
-    pub(in crate::world) fn conclude(&mut self, call: CallId, outcome: Outcome) {
+    pub(crate) fn conclude(&mut self, call: CallId, outcome: Outcome) {
         let Some(open) = self.close_call(call, &outcome) else { return };
         let client = open.client;
         self.clients.answered += u64::from(outcome != Outcome::Unknown);

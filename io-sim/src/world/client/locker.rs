@@ -28,7 +28,7 @@ use super::{CallId, CallPurpose, ClientId, Observation, Observer, Operation, Out
 use crate::world::driver::Phase;
 use crate::world::factory::Factory;
 use crate::world::observe::Verdict;
-use crate::world::operator::is_unconfirmed;
+use crate::world::operations::operator::is_unconfirmed;
 use crate::world::plan::Setup;
 use crate::world::rng::Rng;
 use crate::world::shell_observation::{Leader, ShellObservation};
@@ -75,7 +75,7 @@ struct Run {
 
 /// A client of locks and elections.
 #[derive(Default)]
-pub(in crate::world) struct Locker {
+pub(crate) struct Locker {
     run: Option<Run>,
     lock: Option<Bytes>,
     leader: Option<LeaderKey>,
@@ -117,7 +117,7 @@ impl Locker {
     }
 
     /// Whether it waits for another client's key to end.
-    pub(in crate::world) fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.run.as_ref().is_some_and(|run| run.observer.is_none() && run.stream.is_some())
     }
 

@@ -34,28 +34,28 @@ use quorate_core::txn::check_encoded_txn;
 use quorate_core::{Request, View};
 use quorate_proto::etcdserverpb as pb;
 
-use super::auth_admin::{AuthAdmin, check_read};
-use super::beside_etcd::Etcd;
-use super::driver::{Event, MILLISECOND, World};
-use super::factory::Factory;
-use super::network::{Fate, Place};
-use super::observe::{
+use super::plan::{Plan, Setup, Shape};
+use crate::world::driver::{Event, MILLISECOND, World};
+use crate::world::factory::Factory;
+use crate::world::faults::beside_etcd::Etcd;
+use crate::world::network::{Fate, Place};
+use crate::world::observe::{
     CallId, ClientId, Observation, Observer, Operation, Outcome, ShownCredential,
 };
-use super::operator::Operator;
-use super::plan::{Plan, Setup, Shape};
-use super::queue::Class;
-use super::rng::{Purpose, Rng};
-pub(super) use admission::Waiter;
+use crate::world::operations::auth_admin::{AuthAdmin, check_read};
+use crate::world::operations::operator::Operator;
+use crate::world::queue::Class;
+use crate::world::rng::{Purpose, Rng};
+pub(crate) use admission::Waiter;
 use locker::Locker;
-pub(super) use watcher::Watcher;
-pub(super) use worker::{LeaseClient, Worker};
+pub(crate) use watcher::Watcher;
+pub(crate) use worker::{LeaseClient, Worker};
 
 /// Maximum size of an encoded watch frame, in bytes.
 const FRAME_BYTES_MAX: usize = 1_500_000;
 
 /// From a client to a member.
-pub(super) enum ToMember {
+pub(crate) enum ToMember {
     /// A call.
     Call(CallId, Operation),
     /// A new watch stream, with its maximum frame size.
@@ -83,7 +83,7 @@ impl ToMember {
 }
 
 /// From a member to a client.
-pub(super) enum ToClient {
+pub(crate) enum ToClient {
     /// The outcome of a call.
     Answer(CallId, Outcome),
     /// The call had no effect, and should be repeated.
@@ -95,17 +95,17 @@ pub(super) enum ToClient {
 }
 
 /// A call without an outcome.
-pub(super) struct OpenCall {
-    pub(super) client: usize,
-    pub(super) node: usize,
+pub(crate) struct OpenCall {
+    pub(crate) client: usize,
+    pub(crate) node: usize,
     /// The purpose of the call, which decides what happens with the answer.
-    pub(super) purpose: CallPurpose,
+    pub(crate) purpose: CallPurpose,
     /// A read that waits for its view.
     read: Option<Operation>,
     /// The revision of a physical compaction.
-    pub(super) compacts: Option<i64>,
+    pub(crate) compacts: Option<i64>,
     /// The client's credential.
-    pub(super) shown: ShownCredential,
+    pub(crate) shown: ShownCredential,
     attempts: redirects::Attempts,
     /// How its member saw it, while that member may still end it.
     admitted: Option<Attempt>,
@@ -113,7 +113,7 @@ pub(super) struct OpenCall {
 
 /// The purpose of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CallPurpose {
+pub(crate) enum CallPurpose {
     /// A call of the plan, and the number of earlier attempts.
     Planned(usize, u32),
     /// The last put on a key, after the faults ended.
@@ -137,7 +137,7 @@ pub(super) enum CallPurpose {
 }
 
 /// A watch stream that its client considers open.
-pub(super) struct Stream {
+pub(crate) struct Stream {
     client: usize,
     node: usize,
     /// The connections that carry it, once a message was sent. It ends with them.
@@ -151,27 +151,27 @@ pub(super) struct Stream {
 
 /// All clients, numbered: workers, watchers, lease clients, the operator, and the auth admin if
 /// there are users.
-pub(super) struct Clients {
-    pub(super) workers: Vec<Worker>,
-    pub(super) watchers: Vec<Watcher>,
-    pub(super) lease_clients: Vec<LeaseClient>,
-    pub(super) operator: Operator,
-    pub(super) auth_admin: AuthAdmin,
+pub(crate) struct Clients {
+    pub(crate) workers: Vec<Worker>,
+    pub(crate) watchers: Vec<Watcher>,
+    pub(crate) lease_clients: Vec<LeaseClient>,
+    pub(crate) operator: Operator,
+    pub(crate) auth_admin: AuthAdmin,
     has_auth_admin: bool,
-    pub(super) rng: Vec<Rng>,
-    pub(super) calls: BTreeMap<CallId, OpenCall>,
-    pub(super) streams: BTreeMap<StreamId, Stream>,
-    pub(super) last_call: u64,
+    pub(crate) rng: Vec<Rng>,
+    pub(crate) calls: BTreeMap<CallId, OpenCall>,
+    pub(crate) streams: BTreeMap<StreamId, Stream>,
+    pub(crate) last_call: u64,
     last_stream: u64,
-    pub(super) slow_credit: u64,
+    pub(crate) slow_credit: u64,
     /// Number of calls that got an answer.
-    pub(super) answered: u64,
+    pub(crate) answered: u64,
     /// The revision of the last put on each key.
-    pub(super) final_writes: BTreeMap<u64, i64>,
+    pub(crate) final_writes: BTreeMap<u64, i64>,
     /// Leases that may outlive the run.
-    pub(super) long_leases: BTreeSet<i64>,
+    pub(crate) long_leases: BTreeSet<i64>,
     /// Members for which a client has asked to raise the alarm CORRUPT.
-    pub(super) alarmed: BTreeSet<u64>,
+    pub(crate) alarmed: BTreeSet<u64>,
     /// The calls that the process on each machine has sent away.
     screens: BTreeMap<usize, redirects::Screen>,
     /// The limiter of the process on each machine that has one.
@@ -179,7 +179,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub(super) fn new(plan: &Plan, setup: &[Setup]) -> Self {
+    pub(crate) fn new(plan: &Plan, setup: &[Setup]) -> Self {
         let (seed, shape, fault_profile) = (plan.seed, &plan.shape, &plan.fault_profile);
         let (workers, watchers) = (shape.workers as usize, shape.watchers as usize);
         let lease_clients = shape.keepers as usize;
@@ -221,12 +221,12 @@ impl Clients {
         }
     }
 
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.rng.len()
     }
 
     /// Clients that act without planned calls.
-    pub(super) fn restless(&self) -> std::ops::Range<usize> {
+    pub(crate) fn restless(&self) -> std::ops::Range<usize> {
         self.workers.len()..self.rng.len()
     }
 
@@ -241,18 +241,18 @@ impl Clients {
     }
 
     /// The operator's number.
-    pub(super) fn operator_number(&self) -> usize {
+    pub(crate) fn operator_number(&self) -> usize {
         self.rng.len() - 1 - usize::from(self.has_auth_admin)
     }
 
     /// The auth admin's number.
-    pub(super) fn auth_admin_number(&self) -> Option<usize> {
+    pub(crate) fn auth_admin_number(&self) -> Option<usize> {
         self.has_auth_admin.then(|| self.rng.len() - 1)
     }
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
-    pub(super) fn wake_client(&mut self, client: usize) {
+    pub(crate) fn wake_client(&mut self, client: usize) {
         if let Some(watcher) = self.clients.watcher_of(client) {
             self.wake_watcher(client, watcher);
         } else if let Some(lease_client) = self.clients.lease_client_of(client) {
@@ -267,7 +267,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// The next machine that runs a member.
-    pub(super) fn next_node(&self, node: usize) -> usize {
+    pub(crate) fn next_node(&self, node: usize) -> usize {
         let count = self.nodes.len();
         let mut others = (1..=count).map(|n| (node + n) % count);
         others.find(|&n| self.nodes[n].is_member()).unwrap_or(node)
@@ -315,7 +315,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    pub(super) fn arrive_up(
+    pub(crate) fn arrive_up(
         &mut self,
         client: usize,
         node: usize,
@@ -423,7 +423,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    pub(super) fn read(&mut self, node: usize, call: CallId, view: &View) {
+    pub(crate) fn read(&mut self, node: usize, call: CallId, view: &View) {
         let read = self.clients.calls.get(&call).and_then(|open| open.read.clone());
         let Some(read) = read else { return };
         let Some(who) = self.identify(node, call, Some(view)) else {
@@ -440,7 +440,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Sends an answer, if the client still waits for it.
-    pub(super) fn answer(&mut self, node: usize, call: CallId, outcome: Outcome) {
+    pub(crate) fn answer(&mut self, node: usize, call: CallId, outcome: Outcome) {
         self.finish_call(node, call, &outcome);
         if let Some(open) = self.clients.calls.get(&call) {
             let client = open.client;
@@ -449,7 +449,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Sends a frame. A lost frame ends the stream, because the order must hold.
-    pub(super) fn pass_on(&mut self, node: usize, stream: StreamId, message: ToClient) {
+    pub(crate) fn pass_on(&mut self, node: usize, stream: StreamId, message: ToClient) {
         let Some(open) = self.clients.streams.get(&stream) else { return };
         let (client, is_broken) = (open.client, open.is_broken);
         self.owe_credit(node, client, stream);
@@ -503,7 +503,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// A member stopped: its clients' connections break.
-    pub(super) fn break_clients(&mut self, node: usize) {
+    pub(crate) fn break_clients(&mut self, node: usize) {
         self.clients.screens.remove(&node);
         self.clients.admissions.remove(&node);
         self.break_streams(node);
@@ -515,7 +515,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Cuts all clients off from a member for good.
-    pub(super) fn lose_clients(&mut self, node: usize) {
+    pub(crate) fn lose_clients(&mut self, node: usize) {
         for client in 0..self.clients.count() {
             self.network.cut(Place::Client(client), Place::Member(node), u64::MAX);
             self.network.cut(Place::Member(node), Place::Client(client), u64::MAX);
@@ -531,7 +531,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    pub(super) fn arrive_down(&mut self, node: usize, client: usize, over: u32, down: ToClient) {
+    pub(crate) fn arrive_down(&mut self, node: usize, client: usize, over: u32, down: ToClient) {
         let (a, b) = (Place::Member(node), Place::Client(client));
         let is_here = over == u32::MAX || self.network.arrive(a, b, over);
         match down {

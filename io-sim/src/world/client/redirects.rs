@@ -31,7 +31,7 @@ const ATTEMPTS_MAX: u32 = 100;
 
 /// The attempts of one call, which share its deadline.
 #[derive(Clone, Copy)]
-pub(in crate::world) struct Attempts {
+pub(crate) struct Attempts {
     pub(super) first: CallId,
     pub(super) count: u32,
     pub(super) gives_up_at: u64,
@@ -83,7 +83,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.clients.screens.entry(node).or_default()
     }
 
-    pub(in crate::world) fn follow_fitness(&mut self, node: usize, note: &Note) {
+    pub(crate) fn follow_fitness(&mut self, node: usize, note: &Note) {
         let Note::Fitness { unfit, .. } = *note else { return };
         let clock = self.nodes[node].clock.local(self.now());
         self.screen_at(node).redirects.handle_fitness(clock, unfit);
@@ -215,7 +215,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.queue.push(self.now() + PAUSE, Class::Client, Event::Repeat(call, operation));
     }
 
-    pub(in crate::world) fn repeat(&mut self, call: CallId, operation: Operation) {
+    pub(crate) fn repeat(&mut self, call: CallId, operation: Operation) {
         let refused = Outcome::Refused(Refusal::Unhealthy);
         let Some(&OpenCall { client, attempts, .. }) = self.clients.calls.get(&call) else {
             return;
@@ -247,7 +247,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// After a turn, a member decides on the calls that it holds or has admitted.
-    pub(in crate::world) fn review_clients(&mut self, node: usize) {
+    pub(crate) fn review_clients(&mut self, node: usize) {
         let Some(screen) = self.clients.screens.get(&node) else { return };
         let (is_unfit, clock) = (screen.is_unfit(), self.nodes[node].clock.local(self.now()));
         if !screen.held.is_empty() {
@@ -309,7 +309,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Ends a stream with an error, after the frames that are on their way.
-    pub(in crate::world) fn end_stream(&mut self, node: usize, stream: StreamId) {
+    pub(crate) fn end_stream(&mut self, node: usize, stream: StreamId) {
         self.pass_on(node, stream, ToClient::Broken(stream));
         self.close_at_member(node, stream);
     }

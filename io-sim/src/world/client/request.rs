@@ -18,7 +18,7 @@ const AHEAD_MIN: i64 = 1_000_000;
 const NO_SUCH_LEASE: i64 = 999_999;
 
 /// The key with this number; ten keys share a prefix.
-pub(in crate::world) fn key(number: u64) -> Bytes {
+pub(crate) fn key(number: u64) -> Bytes {
     Bytes::from(format!("k{:03}/{}", number / 10, number % 10))
 }
 
@@ -276,7 +276,7 @@ pub(super) fn op(request: request_op::Request) -> pb::RequestOp {
 }
 
 /// The end of a range with this number of keys.
-pub(in crate::world) fn end(first: u64, span: u64) -> Bytes {
+pub(crate) fn end(first: u64, span: u64) -> Bytes {
     match span {
         0 | 1 => Bytes::new(),
         SPAN_NONE => key(0),

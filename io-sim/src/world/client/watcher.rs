@@ -19,9 +19,9 @@ use super::request::key;
 use super::{
     Class, ClientId, Event, MILLISECOND, Observation, Observer, Rng, Shape, Stream, ToMember, World,
 };
-use crate::world::auth_admin::user_name;
 use crate::world::driver::Phase;
 use crate::world::factory::Factory;
+use crate::world::operations::auth_admin::user_name;
 
 /// Maximum number of side watches on one stream.
 const SIDES_MAX: usize = 3;

@@ -11,9 +11,9 @@ use super::request::{Known, final_write};
 use super::{
     CallPurpose, Class, Event, MILLISECOND, Observer, Operation, Outcome, Rng, Shape, World,
 };
-use crate::world::auth_admin::user_name;
 use crate::world::driver::Phase;
 use crate::world::factory::Factory;
+use crate::world::operations::auth_admin::user_name;
 use crate::world::plan::{ClientCall, Setup};
 
 /// Maximum number of retries of a refused call.
@@ -23,7 +23,7 @@ pub(crate) const TRIES_MAX: u32 = 3;
 pub(crate) struct Worker {
     queue: VecDeque<CallPurpose>,
     /// Keys that it must put before the run may end.
-    pub(in crate::world) owes: VecDeque<u64>,
+    pub(crate) owes: VecDeque<u64>,
     in_flight: usize,
     pub(crate) in_flight_max: usize,
     pub(crate) node: usize,
@@ -32,10 +32,10 @@ pub(crate) struct Worker {
     keys: Vec<(i64, i64)>,
     lease: i64,
     /// The user of its calls on keys; 0 is root.
-    pub(in crate::world) user: u64,
+    pub(crate) user: u64,
     /// Whether it authenticates with a token instead of a name.
-    pub(in crate::world) shows_token: bool,
-    pub(in crate::world) token: Option<String>,
+    pub(crate) shows_token: bool,
+    pub(crate) token: Option<String>,
     is_logging_in: bool,
     /// Longest TTL of a lease that ends by itself during the run.
     ttl_max: i64,
@@ -73,12 +73,12 @@ impl Worker {
     }
 
     /// Whether it has still to begin calls.
-    pub(in crate::world) fn has_planned_calls(&self) -> bool {
+    pub(crate) fn has_planned_calls(&self) -> bool {
         !self.queue.is_empty()
     }
 
     /// Gives up the calls that it has not begun.
-    pub(in crate::world) fn drop_planned_calls(&mut self) {
+    pub(crate) fn drop_planned_calls(&mut self) {
         self.queue.clear();
     }
 
@@ -134,7 +134,7 @@ pub(crate) struct LeaseClient {
     /// Time until which it does not renew its lease.
     idle_until: u64,
     /// In some runs it takes locks.
-    pub(in crate::world) locker: Option<Locker>,
+    pub(crate) locker: Option<Locker>,
 }
 
 impl LeaseClient {
@@ -218,7 +218,7 @@ pub(crate) fn is_worth_a_retry(refusal: Refusal) -> bool {
 
 impl<F: Factory, O: Observer> World<F, O> {
     /// The plan's next call is due.
-    pub(in crate::world) fn begin_call(&mut self, number: usize) {
+    pub(crate) fn begin_call(&mut self, number: usize) {
         if let Some(next) = self.plan.client_calls.get(number + 1) {
             self.queue.push(next.at, Class::Client, Event::Planned(number + 1));
         }
@@ -228,7 +228,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// A worker makes as many concurrent calls as allowed.
-    pub(in crate::world) fn go_on(&mut self, client: usize) {
+    pub(crate) fn go_on(&mut self, client: usize) {
         loop {
             let worker = &mut self.clients.workers[client];
             if worker.in_flight >= worker.in_flight_max || worker.is_logging_in {

@@ -3,16 +3,16 @@
 //! Before a cluster has begun, and in a run without a backup, `--restore-from` finds a backup
 //! without keys. Otherwise it restores the run's own.
 
-use quorate_core::life::{Input, Life};
+use quorate_core::lifecycle::{Input, Lifecycle};
 use quorate_core::start::Decision;
 
 use super::ORACLE;
 use crate::world::driver::{Phase, SECOND, World};
-use crate::world::exchanges::Exchange;
 use crate::world::factory::Factory;
+use crate::world::faults::impostors::Stray;
+use crate::world::links::exchanges::Exchange;
 use crate::world::observe::{Observer, Verdict};
 use crate::world::plan::{Fault, Setup};
-use crate::world::strays::Stray;
 use crate::world::table::Content;
 
 /// A restore that a process has begun.
@@ -35,7 +35,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Reads the backup, while the machine goes on asking and answering.
-    pub(in crate::world) fn stage_restore(&mut self, node: usize, decision: Decision) {
+    pub(crate) fn stage_restore(&mut self, node: usize, decision: Decision) {
         let (now, run) = (self.now(), self.nodes[node].host.run);
         // The machines of a second cluster have another bucket.
         let is_own = self.nodes[node].host.stray != Some(Stray::Successor);
@@ -62,7 +62,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         staging.is_some_and(|it| it.run == self.nodes[node].host.run && it.store.is_some())
     }
 
-    pub(in crate::world) fn take_staged(&mut self, node: usize) -> Option<Content> {
+    pub(crate) fn take_staged(&mut self, node: usize) -> Option<Content> {
         let has_keys = self.has_staged_keys(node);
         self.join.as_mut()?.machines[node].staging.take()?.store.filter(|_| has_keys)
     }
@@ -93,14 +93,14 @@ impl<F: Factory, O: Observer> World<F, O> {
             let request = self.join.as_ref().and_then(|join| join.machines[other].is_to_retire);
             let Some(is_retired) = request else { continue };
             let name = self.nodes[other].config.name.clone();
-            let autopilot = self.life_of(node).and_then(Life::autopilot);
+            let autopilot = self.lifecycle_of(node).and_then(Lifecycle::autopilot);
             // After a refusal, the operator asks again.
             let _ = autopilot.map(|autopilot| autopilot.set_retired(now, &name, is_retired));
         }
     }
 
     /// Loses a machine by a full disk, if the setup says so. It goes on answering.
-    pub(in crate::world) fn lose_to_full_disk(&mut self, node: usize) -> bool {
+    pub(crate) fn lose_to_full_disk(&mut self, node: usize) -> bool {
         let applies = self.setup.contains(&Setup::DisksStayFull {}) && self.nodes[node].is_up();
         let Some(join) = self.join.as_mut().filter(|_| applies) else { return false };
         join.machines[node].stays_full = true;

@@ -14,23 +14,23 @@ use quorate_core::Request;
 use quorate_core::autopilot::Settings;
 use quorate_core::ids::MemberId;
 use quorate_core::input::MemberAddition;
-use quorate_core::life::Life;
+use quorate_core::lifecycle::Lifecycle;
 use quorate_core::start::Decision;
 use quorate_core::time::Duration;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::MessageType;
 
-use super::driver::{Phase, World};
-use super::exchanges::ANSWER_MAX;
-use super::factory::Factory;
-use super::life::RESTART;
-use super::limits::Limit;
-use super::observe::{Observer, Stop, Verdict};
 use super::plan::{Plan, Setup};
-use super::rng::{Purpose, Rng};
-use super::shell_observation::ShellObservation;
-use super::strays::Stray;
-use super::wrong_requests;
+use crate::world::checks::excuses::Limit;
+use crate::world::driver::{Phase, World};
+use crate::world::factory::Factory;
+use crate::world::faults::impostors::Stray;
+use crate::world::links::exchanges::ANSWER_MAX;
+use crate::world::members::lifecycle::RESTART;
+use crate::world::observe::{Observer, Stop, Verdict};
+use crate::world::operations::wrong_requests;
+use crate::world::rng::{Purpose, Rng};
+use crate::world::shell_observation::ShellObservation;
 use bad_days::Staging;
 use size::Wanted;
 use steps::Knowledge;
@@ -41,7 +41,7 @@ const ORACLE: &str = "join";
 const BY_HAND: MemberId = MemberId(0xb1_4a4d);
 
 /// The settings of a cluster with `--join`, and the state of its operator.
-pub(super) struct Join {
+pub(crate) struct Join {
     replace_after: Duration,
     /// The machines to which each name of the list resolves.
     names: Vec<Vec<usize>>,
@@ -83,7 +83,7 @@ struct Machine {
 
 impl Join {
     /// Takes over the names and the retirements of another cluster.
-    pub(super) fn copy_list(&mut self, original: &Self) {
+    pub(crate) fn copy_list(&mut self, original: &Self) {
         self.names.clone_from(&original.names);
         for (machine, original) in self.machines.iter_mut().zip(&original.machines) {
             (machine.is_to_retire, machine.retirement) =
@@ -93,14 +93,14 @@ impl Join {
     }
 
     /// A recovery or a restore may lose what the operator has seen, and the cluster shrinks.
-    pub(super) fn forget_confirmations(&mut self) {
+    pub(crate) fn forget_confirmations(&mut self) {
         self.size.forget();
         self.machines.iter_mut().for_each(|machine| machine.retirement.forget());
         (self.sized_since, self.lost_since) = (None, None);
     }
 
     /// `None` if the cluster runs with etcd's flags.
-    pub(super) fn of(plan: &Plan, setup: &[Setup]) -> Option<Self> {
+    pub(crate) fn of(plan: &Plan, setup: &[Setup]) -> Option<Self> {
         setup.iter().find_map(|setup| {
             let Setup::Join { replace_after_ms, has_one_name } = *setup else { return None };
             let first = 0..plan.shape.nodes as usize;
@@ -125,7 +125,7 @@ impl Join {
 
 impl<F: Factory, O: Observer> World<F, O> {
     /// The settings of the autopilot on a machine.
-    pub(super) fn join_settings(&self, node: usize) -> Settings {
+    pub(crate) fn join_settings(&self, node: usize) -> Settings {
         let (member, mut settings) = (&self.nodes[node], Settings::default());
         settings.election_timeout = member.config.election_timeout;
         let Some(join) = &self.join else { return settings };
@@ -142,7 +142,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// The machines to which a name or a URL leads.
-    pub(super) fn resolve(&self, url: &String) -> Vec<usize> {
+    pub(crate) fn resolve(&self, url: &String) -> Vec<usize> {
         let number = url.strip_prefix("name-").and_then(|number| number.parse::<usize>().ok());
         match self.join.as_ref().zip(number) {
             Some((join, number)) => join.names[number].clone(),
@@ -151,7 +151,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Gives a machine one of the lowest free addresses.
-    pub(super) fn give_address(&mut self, node: usize) {
+    pub(crate) fn give_address(&mut self, node: usize) {
         let Some(join) = &mut self.join else { return };
         join.machines[node].has_moved |= !self.nodes[node].host.urls.is_empty();
         let place = join.rng.below(3) as usize;
@@ -160,18 +160,18 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.nodes[node].host.urls = url.into_iter().collect();
     }
 
-    pub(super) fn knows_profiles(&self, node: usize) -> bool {
+    pub(crate) fn knows_profiles(&self, node: usize) -> bool {
         self.join.as_ref().is_none_or(|join| join.machines[node].old_until <= self.now())
     }
 
     /// Whether a message of that kind does not reach the machine now.
-    pub(super) fn withholds(&self, node: usize, kind: Option<MessageType>) -> bool {
+    pub(crate) fn withholds(&self, node: usize, kind: Option<MessageType>) -> bool {
         matches!(kind, Some(MessageType::MsgApp | MessageType::MsgSnap))
             && self.join.as_ref().is_some_and(|join| self.now() < join.machines[node].stalled_until)
     }
 
     /// Does a part of the setup that only clusters with `--join` have.
-    pub(super) fn operate_join(&mut self, setup: Setup) {
+    pub(crate) fn operate_join(&mut self, setup: Setup) {
         let (now, healing, count) = (self.now(), self.plan.healing(), self.nodes.len());
         let Some(join) = &mut self.join else { return };
         let number = |node: u64| node as usize % count;
@@ -249,11 +249,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         let now = self.nodes[node].clock.local(self.now());
         // After a refusal, the operator asks again.
-        let _ = self.life_of(node).and_then(Life::autopilot).map(|it| it.resize(now, voters));
+        let _ =
+            self.lifecycle_of(node).and_then(Lifecycle::autopilot).map(|it| it.resize(now, voters));
     }
 
     /// The operator repeats a request for a size, and follows the advice in the logs.
-    pub(super) fn tend_join(&mut self) {
+    pub(crate) fn tend_join(&mut self) {
         let (now, wanted) = (self.now(), self.voters_wanted());
         let Some(join) = &mut self.join else { return };
         join.resize.take_if(|voters| Some(*voters as usize) == wanted);
@@ -278,7 +279,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// All machines run, and the list of a cluster that has begun leads to all.
-    pub(super) fn heal_join(&mut self) {
+    pub(crate) fn heal_join(&mut self) {
         let (count, has_begun) = (self.nodes.len(), self.has_begun);
         let Some(join) = &mut self.join else { return };
         join.names[0].extend((self.plan.shape.nodes as usize..count).filter(|_| has_begun));
@@ -288,7 +289,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Checks that a machine founds no cluster beside listed data, and notes to which it belongs.
-    pub(super) fn check_decision(&mut self, node: usize, decision: &Decision) {
+    pub(crate) fn check_decision(&mut self, node: usize, decision: &Decision) {
         let is_own_cluster = decision.cluster == self.cluster;
         let is_second = self.machine_of(decision.member).is_some_and(|other| other != node);
         let stray = &mut self.nodes[node].host.stray;
@@ -326,8 +327,10 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// A member was told of its removal: its machine joins again, if the autopilot agrees.
-    pub(super) fn leave_cluster(&mut self, node: usize) {
-        let Some(autopilot) = self.life_of(node).and_then(Life::autopilot) else { return };
+    pub(crate) fn leave_cluster(&mut self, node: usize) {
+        let Some(autopilot) = self.lifecycle_of(node).and_then(Lifecycle::autopilot) else {
+            return;
+        };
         let is_lasting = autopilot.is_removed_by_recovery();
         match autopilot.leave() {
             Ok(former) => {

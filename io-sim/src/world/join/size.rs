@@ -120,7 +120,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Whether the cluster has had its size for a while. Objects if its time for that is over.
-    pub(in crate::world) fn has_reached_size(&mut self) -> bool {
+    pub(crate) fn has_reached_size(&mut self) -> bool {
         self.tend_full_disks();
         let (now, checked) = (self.now(), self.check_size());
         let timeout = self.plan.shape.election_ms * MILLISECOND;
@@ -148,7 +148,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// The time for which the autopilot of a new leader may only watch.
-    pub(in crate::world) fn autopilot_delay(&self) -> Duration {
+    pub(crate) fn autopilot_delay(&self) -> Duration {
         let Some(join) = &self.join else { return Duration::ZERO };
         let stable = STABLE_TIMEOUTS * self.leader_config().election_timeout;
         let is_any_silent = self.inside().count() < self.member_list.members.len();
@@ -179,7 +179,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Checks that no step is left. Returns whether an only voter has a silent spare, which it may
     /// keep or remove.
-    pub(in crate::world) fn check_size(&self) -> Result<bool, String> {
+    pub(crate) fn check_size(&self) -> Result<bool, String> {
         let leader = self.leader().filter(|leader| self.is_inside(*leader));
         let facts = leader.and(self.leader_facts()).ok_or("it has no leader")?;
         let works = |member: &&pb::Member| self.works(member);

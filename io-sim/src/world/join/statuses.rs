@@ -3,26 +3,26 @@
 //! A recovery can lose acknowledged writes, so a majority that is only silent must never be called
 //! lost. The questions change no machine.
 
-use quorate_core::life::recovery::Force;
+use quorate_core::lifecycle::recovery::Force;
 use quorate_proto::etcdserverpb::{QuorateClusterMember, QuorateClusterStatus};
 
 use super::ORACLE;
 use crate::world::driver::World;
-use crate::world::exchanges::ANSWER_MAX;
 use crate::world::factory::Factory;
+use crate::world::links::exchanges::ANSWER_MAX;
 use crate::world::observe::{Observer, Verdict};
 
 impl<F: Factory, O: Observer> World<F, O> {
     /// Asks a machine for its status, and whether it would recover the cluster without `--force`.
     pub(super) fn ask_for_status(&mut self, node: usize) {
         let machine = &self.nodes[node];
-        let Some(life) = &machine.host.life else { return };
+        let Some(lifecycle) = &machine.host.lifecycle else { return };
         if self.resumes_at(node).is_some() {
             return;
         }
         let now = machine.clock.local(self.now());
-        let status = life.status(now);
-        let would_recover = life.check_recovery(now, Force::No).is_ok();
+        let status = lifecycle.status(now);
+        let would_recover = lifecycle.check_recovery(now, Force::No).is_ok();
         if let Err(why) = self.check_advice(node, &status, would_recover) {
             let what = format!("machine {} {why}", machine.config.name);
             self.object(Verdict::Correctness, ORACLE, what);

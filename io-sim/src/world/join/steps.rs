@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_core::autopilot::Reply;
 use quorate_core::ids::{LogIndex, MemberId, Term};
-use quorate_core::life::Input;
+use quorate_core::lifecycle::Input;
 use quorate_core::member::{Facts, Roster, Step};
 use quorate_core::time::Time;
 use quorate_proto::etcdserverpb as pb;
@@ -12,8 +12,8 @@ use quorate_proto::raftpb::ConfChangeType;
 
 use super::{BY_HAND, Join, ORACLE};
 use crate::world::driver::World;
-use crate::world::exchanges::{ANSWER_MAX, Truth};
 use crate::world::factory::Factory;
+use crate::world::links::exchanges::{ANSWER_MAX, Truth};
 use crate::world::observe::{Observer, Verdict};
 
 /// Answers of a member back to the one whose commit a spare must have applied.
@@ -52,7 +52,7 @@ struct Check<'a, F: Factory, O> {
 
 impl<F: Factory, O: Observer> World<F, O> {
     /// Begins the knowledge of a member that has become leader.
-    pub(in crate::world) fn follow_leader(&mut self, node: usize) {
+    pub(crate) fn follow_leader(&mut self, node: usize) {
         let member = &self.nodes[node];
         let (Some(join), Some(view)) = (&mut self.join, &member.view) else { return };
         let (known, role) = (&mut join.machines[node].knowledge, view.facts().role);
@@ -62,7 +62,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    pub(in crate::world) fn note_announcement(&mut self, node: usize, text: &str) {
+    pub(crate) fn note_announcement(&mut self, node: usize, text: &str) {
         let now = self.now();
         let Some(join) = &mut self.join else { return };
         join.machines[node].knowledge.announced_at = now;
@@ -70,7 +70,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             text.ends_with("restart this machine").then_some(now);
     }
 
-    pub(in crate::world) fn note_replies(&mut self, node: usize, input: &Input, truth: &Truth) {
+    pub(crate) fn note_replies(&mut self, node: usize, input: &Input, truth: &Truth) {
         let member = &self.nodes[node];
         let (Some(join), Some(view)) = (&mut self.join, &member.view) else { return };
         let Input::Replied { url, replies } = input else { return };
@@ -93,7 +93,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    pub(in crate::world) fn check_step(&mut self, node: usize, step: &Step) {
+    pub(crate) fn check_step(&mut self, node: usize, step: &Step) {
         let member = &self.nodes[node];
         let (Some(join), Some(view)) = (&self.join, &member.view) else { return };
         if !member.is_member() {

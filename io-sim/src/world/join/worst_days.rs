@@ -3,17 +3,17 @@
 use quorate_core::backup::Wanted;
 use quorate_core::backup::unattended::{self, Request};
 use quorate_core::ids::LogIndex;
-use quorate_core::life::recovery::Force;
+use quorate_core::lifecycle::recovery::Force;
 use quorate_core::schema::stored_metadata;
 use quorate_core::start::Decision;
 
+use crate::world::checks::acknowledged_writes::{KNOWN_AFTER, ORACLE};
 use crate::world::driver::{Phase, SECOND, World};
 use crate::world::factory::Factory;
-use crate::world::kept::{KNOWN_AFTER, ORACLE};
-use crate::world::machines::Sequel;
-use crate::world::membership::MemberList;
-use crate::world::mistakes::log_of_restore;
+use crate::world::faults::host_mistakes::Sequel;
+use crate::world::faults::start_mistakes::log_of_restore;
 use crate::world::observe::{Observer, Verdict};
+use crate::world::operations::membership::MemberList;
 use crate::world::plan::Setup;
 use crate::world::restores::restore_for;
 use crate::world::table::Content;
@@ -45,7 +45,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// A member acknowledges a put, of which the others may not know yet that it is committed.
-    pub(in crate::world) fn note_written(&mut self) {
+    pub(crate) fn note_written(&mut self) {
         if let Some((survivors, rest)) = self.join.as_mut().and_then(|join| join.loss.take()) {
             self.schedule_sequel(0, self.now(), Sequel::LoseOthers(survivors, rest));
         }
@@ -82,7 +82,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         restore_for(self.backups.objects(), timeline, Wanted::Newest, founders, now_ms)
     }
 
-    pub(in crate::world) fn install_restore(&mut self, node: usize, store: Content) {
+    pub(crate) fn install_restore(&mut self, node: usize, store: Content) {
         let metadata = stored_metadata(&store).expect("a restore writes its position");
         let (revision, founder) = (store.revision(), &mut self.nodes[node]);
         founder.config.bootstrap.clear();

@@ -1,6 +1,6 @@
 //! The calls of workers.
 
-use crate::world::plain_text::worded_enum;
+use crate::world::engine::plain_text::worded_enum;
 
 worded_enum! {
     /// A call of a worker. Keys and leases are given by number: lease 0 is none, then come the

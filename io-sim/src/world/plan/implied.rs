@@ -48,7 +48,7 @@ pub(super) fn locks(plan: &Plan) -> Option<Setup> {
 }
 
 /// A backup with its faults, and the random numbers that its bucket goes on with.
-pub(in crate::world) fn backup(plan: &Plan) -> (Vec<Setup>, Rng) {
+pub(crate) fn backup(plan: &Plan) -> (Vec<Setup>, Rng) {
     /// The bucket counts as one more disk.
     const BUCKET: u64 = 1 << 32;
     let mut rng = Rng::new(plan.seed, Purpose::Disk, BUCKET);

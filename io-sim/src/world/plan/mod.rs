@@ -13,18 +13,18 @@
 #[doc(hidden)]
 pub use crate::renamed::in_world_plan::*;
 
-use super::plain_text::{worded_enum, worded_struct};
+use crate::world::engine::plain_text::{worded_enum, worded_struct};
 
 mod bad_days;
 mod calls;
 mod faults;
 mod generate;
-pub(super) mod implied;
+pub(crate) mod implied;
 mod insisting;
 mod limits;
 mod load;
 mod machines;
-pub(super) mod numbers;
+pub(crate) mod numbers;
 mod schedule;
 mod setup;
 mod text;

@@ -28,7 +28,7 @@ macro_rules! numbered_enum {
 pub(super) const NO: u64 = 0;
 pub(super) const YES: u64 = 1;
 /// The `pace` of a clock that does not drift.
-pub(in crate::world) const EXACT_PACE: u64 = 1_000_000;
+pub(crate) const EXACT_PACE: u64 = 1_000_000;
 
 numbered_enum! {
     /// The messages that a member loses when it is cut off.
@@ -44,32 +44,32 @@ numbered_enum! {
 
 numbered_enum! {
     /// The rows that a table loses.
-    pub(in crate::world) LostRows { Newest, Oldest, Scattered, All, }
+    pub(crate) LostRows { Newest, Oldest, Scattered, All, }
 }
 
 numbered_enum! {
     /// The memory that a starved member has left.
-    pub(in crate::world) MemoryLeft { Little, None, }
+    pub(crate) MemoryLeft { Little, None, }
 }
 
 numbered_enum! {
     /// The older release with which a member begins.
-    pub(in crate::world) Release { First, EtcdRules, }
+    pub(crate) Release { First, EtcdRules, }
 }
 
 numbered_enum! {
     /// The figure that a limit for clients bounds.
-    pub(in crate::world) Bound { StoredBytes, CallsPerSecond, BytesPerSecond, Watches, Leases, }
+    pub(crate) Bound { StoredBytes, CallsPerSecond, BytesPerSecond, Watches, Leases, }
 }
 
 numbered_enum! {
     /// The fault that strikes a member at a moment of change.
-    pub(in crate::world) AimedFault { Crash, Cut, StallStore, CutAndCrash, }
+    pub(crate) AimedFault { Crash, Cut, StallStore, CutAndCrash, }
 }
 
 numbered_enum! {
     /// How a cluster begins with the data of another one.
-    pub(in crate::world) ForkWay { Recovery, Copy, Restore, }
+    pub(crate) ForkWay { Recovery, Copy, Restore, }
 }
 
 numbered_enum! {
@@ -110,7 +110,7 @@ impl Replacement {
 
 numbered_enum! {
     /// The condition of a transaction. Those that begin with `Range` concern three keys.
-    pub(in crate::world) Guard {
+    pub(crate) Guard {
         Missing,
         Exists,
         Unchanged,
@@ -126,7 +126,7 @@ numbered_enum! {
 
 /// The lease that a call names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::world) enum Lease {
+pub(crate) enum Lease {
     None,
     /// That of the lease client with this number, from 0.
     Renewed(u64),
@@ -138,7 +138,7 @@ pub(in crate::world) enum Lease {
 
 impl Lease {
     /// Its number in a run with so many lease clients.
-    pub(in crate::world) const fn number(self, lease_clients: u64) -> u64 {
+    pub(crate) const fn number(self, lease_clients: u64) -> u64 {
         match self {
             Self::None => 0,
             Self::Renewed(client) => 1 + client,
@@ -148,7 +148,7 @@ impl Lease {
     }
 
     /// The inverse of [`number`](Self::number).
-    pub(in crate::world) const fn of(number: u64, lease_clients: u64) -> Self {
+    pub(crate) const fn of(number: u64, lease_clients: u64) -> Self {
         match number.checked_sub(1) {
             None => Self::None,
             Some(client) if client < lease_clients => Self::Renewed(client),
@@ -158,48 +158,48 @@ impl Lease {
     }
 }
 
-pub(in crate::world) const NO_LEASE: u64 = Lease::None.number(0);
+pub(crate) const NO_LEASE: u64 = Lease::None.number(0);
 
 /// The `id` of a grant. A larger one is [`CHOSEN_ID`] plus the number of a [`Lease`].
-pub(in crate::world) const NEW_ID: u64 = 0;
-pub(in crate::world) const CHOSEN_ID: u64 = 1;
+pub(crate) const NEW_ID: u64 = 0;
+pub(crate) const CHOSEN_ID: u64 = 1;
 
 /// The span of a range that ends before its first key, and so is empty.
-pub(in crate::world) const SPAN_NONE: u64 = 999;
+pub(crate) const SPAN_NONE: u64 = 999;
 /// The span of a range without an end.
-pub(in crate::world) const SPAN_ALL: u64 = 1_000;
+pub(crate) const SPAN_ALL: u64 = 1_000;
 
 /// The `back` of the newest revision, and the lowest one of a revision in the future.
-pub(in crate::world) const NEWEST: u64 = 0;
-pub(in crate::world) const FUTURE: u64 = 1_000_000;
+pub(crate) const NEWEST: u64 = 0;
+pub(crate) const FUTURE: u64 = 1_000_000;
 
 /// Flags of a put.
-pub(in crate::world) const PREV_KV: u64 = 1;
-pub(in crate::world) const KEEP_VALUE: u64 = 2;
-pub(in crate::world) const KEEP_LEASE: u64 = 4;
-pub(in crate::world) const SEND_IGNORED: u64 = 8;
+pub(crate) const PREV_KV: u64 = 1;
+pub(crate) const KEEP_VALUE: u64 = 2;
+pub(crate) const KEEP_LEASE: u64 = 4;
+pub(crate) const SEND_IGNORED: u64 = 8;
 
 /// Flags of a range.
-pub(in crate::world) const SERIALIZABLE: u64 = 1;
-pub(in crate::world) const COUNT_ONLY: u64 = 2;
-pub(in crate::world) const KEYS_ONLY: u64 = 4;
+pub(crate) const SERIALIZABLE: u64 = 1;
+pub(crate) const COUNT_ONLY: u64 = 2;
+pub(crate) const KEYS_ONLY: u64 = 4;
 
 /// Bounds of a range.
-pub(in crate::world) const MIN_MOD: u64 = 1;
-pub(in crate::world) const MAX_MOD: u64 = 2;
-pub(in crate::world) const MIN_CREATE: u64 = 4;
-pub(in crate::world) const MAX_CREATE: u64 = 8;
+pub(crate) const MIN_MOD: u64 = 1;
+pub(crate) const MAX_MOD: u64 = 2;
+pub(crate) const MIN_CREATE: u64 = 4;
+pub(crate) const MAX_CREATE: u64 = 8;
 
 /// Flags of a transaction.
-pub(in crate::world) const PUT_OTHER: u64 = 1;
-pub(in crate::world) const ELSE_DELETE: u64 = 2;
-pub(in crate::world) const NESTED: u64 = 4;
-pub(in crate::world) const NESTED_TWICE: u64 = 8;
-pub(in crate::world) const KEY_TWICE: u64 = 16;
-pub(in crate::world) const OLD_READ: u64 = 32;
+pub(crate) const PUT_OTHER: u64 = 1;
+pub(crate) const ELSE_DELETE: u64 = 2;
+pub(crate) const NESTED: u64 = 4;
+pub(crate) const NESTED_TWICE: u64 = 8;
+pub(crate) const KEY_TWICE: u64 = 16;
+pub(crate) const OLD_READ: u64 = 32;
 
 /// Number of fields by which a range can be sorted.
-pub(in crate::world) const SORT_TARGETS: u64 = SortTarget::Value as u64 + 1;
+pub(crate) const SORT_TARGETS: u64 = SortTarget::Value as u64 + 1;
 pub(super) const UNSORTED: u64 = sort(SortOrder::None, SortTarget::Key);
 /// The lowest `sort` that is not valid.
 pub(super) const INVALID_SORT: u64 = sort(SortOrder::Descend, SortTarget::Value) + 1;

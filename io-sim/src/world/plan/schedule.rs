@@ -10,7 +10,7 @@
 
 use super::text::{TITLE, numbers};
 use super::{Plan, PlanError, implied};
-use crate::world::plain_text::worded_enum;
+use crate::world::engine::plain_text::worded_enum;
 
 const OWN_TITLE: &str = "quorate-schedule 2";
 
@@ -444,12 +444,12 @@ worded_enum! {
 
 impl Setup {
     /// Whether this part is a change of the limits for clients, which include the quota.
-    pub(in crate::world) const fn changes_limits(&self) -> bool {
+    pub(crate) const fn changes_limits(&self) -> bool {
         matches!(self, Self::SetLimit { .. } | Self::RemoveLimit { .. } | Self::SetQuota { .. })
     }
 
     /// The time at which the operator acts, if this part is such an action.
-    pub(in crate::world) const fn operated_at(&self) -> Option<u64> {
+    pub(crate) const fn operated_at(&self) -> Option<u64> {
         match *self {
             Self::Stop { at, .. }
             | Self::Empty { at, .. }

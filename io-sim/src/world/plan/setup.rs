@@ -10,9 +10,9 @@ use super::limits::has_limits;
 use super::machines::has_join;
 use super::numbers::{ForkWay, NEW_ID, NO, YES};
 use super::{ClientCall, Fault, MemberChange, Plan, Schedule, Setup, Shape, TimedCall, implied};
-use crate::world::aim;
-use crate::world::beside_etcd::FIRST_CUT_AT;
 use crate::world::driver::{MILLISECOND, SECOND};
+use crate::world::faults::aim;
+use crate::world::faults::beside_etcd::FIRST_CUT_AT;
 use crate::world::rng::{Rng, per_mille};
 
 /// Heartbeat intervals and election timeouts besides etcd's defaults, in milliseconds.

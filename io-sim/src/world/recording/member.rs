@@ -17,7 +17,7 @@ use quorate_core::time::Time;
 
 use super::observations::Observations;
 use super::{Difference, ReplayObserver};
-use crate::world::describe::Describe as _;
+use crate::world::engine::describe::Describe as _;
 
 /// A state that is fed a recording.
 pub(super) struct ReplayedMember {

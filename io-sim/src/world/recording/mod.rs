@@ -29,7 +29,7 @@ use quorate_core::recording::{Applied, Reason, Records, Substitutes, Unreadable}
 use quorate_core::storage::Rows;
 use quorate_core::time::Time;
 
-use super::observe::Observation;
+use crate::world::observe::Observation;
 use files::Segment;
 use member::ReplayedMember;
 

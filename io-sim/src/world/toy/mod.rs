@@ -13,7 +13,7 @@ use quorate_core::storage::{LogContents, SnapshotMetadata, StateRead};
 use quorate_core::time::Time;
 use quorate_proto::raftpb::ConfState;
 
-use super::factory::Factory;
+use crate::world::factory::Factory;
 use replica::Replica;
 use state::State;
 

@@ -81,7 +81,7 @@ fn load_like_kubernetes(api: &Api, steps: u64) {
 
 /// `QUORATE_SPACE_STEPS` sets the length of the load, and of the idle time after it.
 #[test]
-#[release_tier(covered_by = "core/src/disk_budget/tests.rs")]
+#[release_tier(covered_by = "core/src/budgets/disk_budget/tests.rs")]
 fn kubernetes_load_is_sized_correctly_and_idle_writes_are_bounded() {
     let steps = number_from("QUORATE_SPACE_STEPS", 60);
     let cluster = Cluster::start_steady(1, &[]);
@@ -205,7 +205,7 @@ fn wait_for_one_copy(member: &Member, disk: &SmallDisk, mebibytes: u64) {
 }
 
 #[test]
-#[release_tier(covered_by = "core/src/disk_budget/tests.rs")]
+#[release_tier(covered_by = "core/src/budgets/disk_budget/tests.rs")]
 fn defragmentation_removes_its_files_when_its_space_vanishes() {
     let (mut cluster, disk) = prepare_on_small_disk();
     let member = &mut cluster.members[0];
@@ -295,13 +295,13 @@ fn background_merge_waits_for_space() {
 }
 
 #[test]
-#[release_tier(covered_by = "core/src/disk_budget/tests.rs")]
+#[release_tier(covered_by = "core/src/budgets/disk_budget/tests.rs")]
 fn snapshot_that_does_not_fit_is_aborted_and_resent() {
     receive_snapshot_on_small_disk(None);
 }
 
 #[test]
-#[release_tier(covered_by = "core/src/disk_budget/tests.rs")]
+#[release_tier(covered_by = "core/src/budgets/disk_budget/tests.rs")]
 fn snapshot_from_etcd_that_does_not_fit_is_aborted_and_resent() {
     receive_snapshot_on_small_disk(Some(&reference_etcd::find()));
 }
@@ -345,7 +345,7 @@ fn receive_snapshot_on_small_disk(others: Option<&Path>) {
 }
 
 #[test]
-#[release_tier(covered_by = "core/src/disk_budget/tests.rs")]
+#[release_tier(covered_by = "core/src/budgets/disk_budget/tests.rs")]
 fn recording_stops_and_gives_its_space_to_the_member() {
     let (mut cluster, disk) = prepare_on_small_disk();
     let member = &mut cluster.members[0];

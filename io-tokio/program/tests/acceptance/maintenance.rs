@@ -269,7 +269,7 @@ fn full_disk_loses_nothing_and_can_be_freed() {
 }
 
 #[test]
-#[release_tier(covered_by = "core/src/disk_budget/tests.rs")]
+#[release_tier(covered_by = "core/src/budgets/disk_budget/tests.rs")]
 fn move_to_segments_begins_only_if_it_fits_and_garbage_goes_meanwhile() {
     support::require_quorate();
     let root = tempfile::tempdir().expect("a folder");

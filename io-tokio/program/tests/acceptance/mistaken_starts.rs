@@ -56,7 +56,7 @@ fn grown_cluster(server: PathBuf) -> (Cluster, Ctl) {
 }
 
 #[test]
-#[release_tier(covered_by = "core/src/start/tests.rs")]
+#[release_tier(covered_by = "core/src/cluster/start/tests.rs")]
 fn wiped_members_of_a_grown_cluster_get_its_data() {
     let (mut cluster, ctl) = grown_cluster(program());
     for number in [0, 1] {

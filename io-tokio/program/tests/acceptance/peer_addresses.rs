@@ -86,7 +86,7 @@ fn member_that_missed_the_change_of_rules_follows_later_etcd_leader() {
 
 /// etcd keeps the URL that it knows.
 #[test]
-#[release_tier(covered_by = "core/src/address_book.rs")]
+#[release_tier(covered_by = "core/src/cluster/address_book.rs")]
 fn member_follows_leader_that_moved_while_it_was_down() {
     require_quorate();
     let (mut cluster, ctl, absent) = cluster_with_absent_member();

@@ -22,7 +22,8 @@ use crate::metrics::{self, Metrics};
 use crate::status;
 use crate::transport::peers::member_page::member_list;
 use crate::transport::peers::{
-    APPLIED, HISTORY, PROBING, SharedLife, encode_history, probing_answer, profiles, show_identity,
+    APPLIED, HISTORY, PROBING, SharedLifecycle, encode_history, probing_answer, profiles,
+    show_identity,
 };
 use crate::version;
 
@@ -46,7 +47,7 @@ pub struct Pages {
     has_profiles: bool,
     /// The page at [`ClusterFlags::PATH`].
     cluster_flags: Arc<str>,
-    life: Option<Arc<SharedLife>>,
+    lifecycle: Option<Arc<SharedLifecycle>>,
     machine: Option<Arc<MachinePages>>,
 }
 
@@ -67,7 +68,7 @@ impl Pages {
             metrics,
             has_profiles: false,
             cluster_flags: Arc::default(),
-            life: None,
+            lifecycle: None,
             machine: None,
         }
         .with_cluster_flags(ClusterFlags::default())
@@ -89,8 +90,8 @@ impl Pages {
     }
 
     /// Lets other machines ask the member who it is.
-    pub(crate) fn with_life(self, life: Option<Arc<SharedLife>>) -> Self {
-        Self { life, ..self }
+    pub(crate) fn with_lifecycle(self, lifecycle: Option<Arc<SharedLifecycle>>) -> Self {
+        Self { lifecycle, ..self }
     }
 
     /// Adds the pages that need no leader.
@@ -105,8 +106,8 @@ impl Pages {
         {
             return machine.answer_command(self.surface, request.map(drop)).await;
         }
-        match self.life.as_ref().filter(|_| request.uri().path() == profiles::PATH) {
-            Some(life) => profiles::respond(request, life).await,
+        match self.lifecycle.as_ref().filter(|_| request.uri().path() == profiles::PATH) {
+            Some(lifecycle) => profiles::respond(request, lifecycle).await,
             None => self.answer(request).await,
         }
     }
@@ -145,8 +146,8 @@ impl Pages {
                 let mut page = members(&self.core);
                 page.headers_mut().insert(HISTORY, encode_history(facts.history));
                 page.headers_mut().insert(APPLIED, facts.applied.get().into());
-                if let Some(life) = &self.life {
-                    show_identity(life, page.headers_mut());
+                if let Some(lifecycle) = &self.lifecycle {
+                    show_identity(lifecycle, page.headers_mut());
                 }
                 page
             }

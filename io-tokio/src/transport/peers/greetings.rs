@@ -15,7 +15,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use quorate_core::ids::{ClusterId, MemberId};
-use quorate_core::life::{Identity, Input};
+use quorate_core::lifecycle::{Identity, Input};
 use quorate_core::start::{Greeting, HistoryId};
 use quorate_proto::peer::peer_server::{Peer, PeerServer};
 use quorate_proto::peer::{Envelope, InstallReply, Refused, SnapshotChunk, SnapshotHeader, Stand};
@@ -25,7 +25,7 @@ use tower_service::Service as _;
 
 use super::message_budget::MessageBudget;
 use super::protocol::Reason;
-use super::{PeerContext, SharedLife, etcd, profiles, upgrades};
+use super::{PeerContext, SharedLifecycle, etcd, profiles, upgrades};
 use crate::metrics::Traffic;
 use crate::transport::IoThreads;
 use crate::transport::bind::Bound;
@@ -64,8 +64,8 @@ pub(super) fn parse_greeting(headers: &HeaderMap, first: &Envelope) -> Greeting 
 }
 
 /// Adds the header [`IDENTITY`], if the member has a record.
-pub(crate) fn show_identity(life: &SharedLife, headers: &mut HeaderMap) {
-    if let Some(identity) = life.with(|life, _| life.identity()) {
+pub(crate) fn show_identity(lifecycle: &SharedLifecycle, headers: &mut HeaderMap) {
+    if let Some(identity) = lifecycle.with(|lifecycle, _| lifecycle.identity()) {
         let value = HeaderValue::from_str(&identity.to_text());
         headers.insert(IDENTITY, value.expect("base64 is valid in a header"));
     }
@@ -76,21 +76,21 @@ pub(super) fn parse_identity(headers: &HeaderMap) -> Option<Identity> {
     Identity::parse(headers.get(IDENTITY)?.as_bytes())
 }
 
-fn pass_on(life: &SharedLife, greeting: Greeting, headers: &HeaderMap) {
-    life.handle(Input::Greeted { greeting, identity: parse_identity(headers) });
+fn pass_on(lifecycle: &SharedLifecycle, greeting: Greeting, headers: &HeaderMap) {
+    lifecycle.handle(Input::Greeted { greeting, identity: parse_identity(headers) });
 }
 
 impl PeerContext {
     /// Passes a greeting to the core, also if the peer takes this member for another.
     pub(super) fn check_greeting(&self, greeting: &Greeting, headers: &HeaderMap) {
-        if let Some(life) = self.life.get() {
-            pass_on(life, greeting.clone(), headers);
+        if let Some(lifecycle) = self.lifecycle.get() {
+            pass_on(lifecycle, greeting.clone(), headers);
         }
     }
 
     /// Notes where a peer of this cluster says it is.
     pub(super) fn note_urls(&self, Greeting { from, peer_urls, .. }: Greeting) {
-        if let Some(routes) = self.routes.upgrade().filter(|_| self.life.get().is_none()) {
+        if let Some(routes) = self.routes.upgrade().filter(|_| self.lifecycle.get().is_none()) {
             routes.update(|book| book.handle_greeting(from, &peer_urls));
         }
         if !peer_urls.is_empty() {
@@ -101,9 +101,9 @@ impl PeerContext {
     /// The headers with which this member greets.
     pub(super) fn greeting_headers(&self) -> HeaderMap {
         let (mut headers, mut history) = (HeaderMap::new(), HistoryId::default());
-        if let Some(life) = self.life.get() {
-            history = life.lock().history();
-            show_identity(life, &mut headers);
+        if let Some(lifecycle) = self.lifecycle.get() {
+            history = lifecycle.lock().history();
+            show_identity(lifecycle, &mut headers);
         }
         headers.insert(HISTORY, encode_history(history));
         headers
@@ -114,11 +114,11 @@ impl PeerContext {
 /// everything but profiles. Returns when `connections` are drained.
 pub(crate) async fn take_greetings(
     ports: Vec<Bound>,
-    life: &Arc<SharedLife>,
+    lifecycle: &Arc<SharedLifecycle>,
     connections: &Connections,
     threads: &IoThreads,
 ) {
-    let starting = Starting(Arc::clone(life));
+    let starting = Starting(Arc::clone(lifecycle));
     let server = PeerServer::new(starting.clone());
     let budget = MessageBudget::for_greetings();
     let of_calls = budget.clone();
@@ -132,7 +132,7 @@ pub(crate) async fn take_greetings(
 
 /// Passes greetings on.
 #[derive(Clone)]
-struct Starting(Arc<SharedLife>);
+struct Starting(Arc<SharedLifecycle>);
 
 /// The peer port of a member that is starting.
 struct StartingPort<G> {

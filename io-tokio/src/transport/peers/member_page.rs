@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, Response, StatusCode};
 use quorate_core::ids::{ClusterId, LogIndex};
-use quorate_core::life::Identity;
+use quorate_core::lifecycle::Identity;
 use quorate_core::member::Facts;
 use quorate_core::start::Answer;
 use serde_json::{Map, Value, json};

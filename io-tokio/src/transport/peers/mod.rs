@@ -30,7 +30,7 @@ mod etcd;
 mod frames;
 mod greetings;
 mod inbound;
-mod life;
+mod lifecycle;
 pub(crate) mod member_page;
 mod message_budget;
 mod outbound;
@@ -73,7 +73,7 @@ pub use frames::FrameReader;
 pub(crate) use greetings::{APPLIED, HISTORY};
 pub(crate) use greetings::{encode_history, show_identity, take_greetings};
 pub use inbound::{Inbound, PeerPort};
-pub(crate) use life::SharedLife;
+pub(crate) use lifecycle::SharedLifecycle;
 pub(crate) use prober::{PROBING, probing_answer};
 pub use snapshot::{Chunks, Snapshots};
 
@@ -163,7 +163,7 @@ pub struct PeerContext {
     own_urls: ArcSwap<Vec<String>>,
     /// The peer URLs of the member that opened a stream last.
     greeting: ArcSwap<Vec<String>>,
-    life: OnceLock<Arc<SharedLife>>,
+    lifecycle: OnceLock<Arc<SharedLifecycle>>,
     dialer: Dialer,
     names: MemberNames,
     log: StreamLog,
@@ -216,7 +216,7 @@ impl Peers {
             questions: etcd::Questions::default(),
             own_urls: ArcSwap::default(),
             greeting: ArcSwap::default(),
-            life: OnceLock::new(),
+            lifecycle: OnceLock::new(),
             dialer,
             names: MemberNames::default(),
             log: StreamLog::default(),

@@ -91,7 +91,7 @@ impl Outbound {
         let mut kept_attempts = 0;
         for url in self.urls.iter().cycle() {
             // A removed member that is greeted once more logs that it belongs to the cluster.
-            self.context.life.get().inspect(|life| life.refresh());
+            self.context.lifecycle.get().inspect(|lifecycle| lifecycle.refresh());
             if queue.is_closed() {
                 return;
             }

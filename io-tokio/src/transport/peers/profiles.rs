@@ -10,10 +10,10 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use prost::Message as _;
 use quorate_core::autopilot::{Profile, Reply};
-use quorate_core::life::Input;
+use quorate_core::lifecycle::Input;
 use tokio::time::timeout;
 
-use super::SharedLife;
+use super::SharedLifecycle;
 use super::member_page::{ANSWER_MAX, proxy_failure};
 use super::protocol::Reason;
 use crate::address::{Address, Url};
@@ -33,12 +33,12 @@ const TLS_ADVICE: &str =
 /// Answers a request for [`PATH`].
 pub(crate) async fn respond(
     request: Request<Incoming>,
-    life: &SharedLife,
+    lifecycle: &SharedLifecycle,
 ) -> Response<Full<Bytes>> {
     let Ok(Some(asker)) = timeout(ANSWER_MAX, read(request.into_body())).await else {
         return refuse(StatusCode::BAD_REQUEST, "the body is no profile of a machine\n");
     };
-    match life.with(|life, now| life.answer(now, &asker)) {
+    match lifecycle.with(|lifecycle, now| lifecycle.answer(now, &asker)) {
         Some(profile) => Response::new(Full::from(profile.encode_to_vec())),
         None => refuse(StatusCode::SERVICE_UNAVAILABLE, "the member is still starting\n"),
     }

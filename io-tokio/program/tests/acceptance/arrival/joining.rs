@@ -86,7 +86,7 @@ fn outdated_advertised_url_of_a_leader_is_not_followed() {
 
 /// The steps are those of Kubespray: it adds a member and starts it, or removes one and stops it.
 #[test]
-#[release_tier(covered_by = "core/src/autopilot/tests.rs")]
+#[release_tier(covered_by = "core/src/cluster/autopilot/tests.rs")]
 fn tool_that_manages_members_gets_the_size_that_it_asks_for() {
     require_quorate();
     let mut cluster = Cluster::start(3);

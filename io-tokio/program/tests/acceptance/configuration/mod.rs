@@ -200,7 +200,8 @@ fn read(output: &str) -> Answer {
 
 /// Writes a file with flags in the places where etcd has them.
 fn yaml<'a>(settings: impl Iterator<Item = (&'a str, String)>) -> String {
-    let nested = include_str!("../released/keys.txt").lines().filter_map(|line| line.split_once(' '));
+    let nested =
+        include_str!("../released/keys.txt").lines().filter_map(|line| line.split_once(' '));
     let places: BTreeMap<&str, &str> = nested.map(|(place, flag)| (flag, place)).collect();
     let placed: BTreeMap<&str, String> =
         settings.map(|(flag, value)| (places.get(flag).copied().unwrap_or(flag), value)).collect();

@@ -28,7 +28,7 @@ fn lead(machines: &Machines, at: usize) {
 }
 
 #[test]
-#[release_tier(covered_by = "io-sim/src/world/kept.rs")]
+#[release_tier(covered_by = "io-sim/src/world/checks/acknowledged_writes.rs")]
 fn recovery_takes_the_survivor_with_the_last_write() {
     let mut machines = voters(4, &[]);
     lead(&machines, 3);
@@ -68,7 +68,7 @@ fn recovery_tells_watchers_and_keeps_the_settings() {
 }
 
 #[test]
-#[release_tier(covered_by = "io-sim/src/world/kept.rs")]
+#[release_tier(covered_by = "io-sim/src/world/checks/acknowledged_writes.rs")]
 fn rolled_back_voter_elects_only_the_member_with_all_writes() {
     let mut machines = voters(3, &[]);
     lead(&machines, 2);
@@ -235,7 +235,7 @@ fn status_says_when_full_disks_refuse_writes() {
 }
 
 #[test]
-#[release_tier(covered_by = "io-sim/src/world/kept.rs")]
+#[release_tier(covered_by = "io-sim/src/world/checks/acknowledged_writes.rs")]
 fn old_disk_is_recovered_beyond_the_revisions_of_earlier_recoveries() {
     let (backup, mut machines) = (tempfile::tempdir().unwrap(), Machines::new(3, 3, &[]));
     back_up_to(&mut machines, backup.path());

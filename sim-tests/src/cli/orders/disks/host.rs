@@ -1,4 +1,4 @@
-//! One machine with a whole member: `Life`, and once it has opened, `Replica` and `State`.
+//! One machine with a whole member: `Lifecycle`, and once it has opened, `Replica` and `State`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use quorate_core::autopilot::Settings;
 use quorate_core::config::Peer;
 use quorate_core::ids::Term;
 use quorate_core::in_memory::{Disk, Packet, Shell};
-use quorate_core::life::{Identity, Input, Life, Output};
+use quorate_core::lifecycle::{Identity, Input, Lifecycle, Output};
 use quorate_core::member::{Config, Facts, Note};
 use quorate_core::membership::MemberRecord;
 use quorate_core::start::{Answer, BlankLog, Decision, Flags, Greeting, HistoryId, Opened, Start};
@@ -47,7 +47,7 @@ pub(super) struct Host {
     boots: u64,
     /// As of the end of the last step.
     pub(super) directory: Directory,
-    life: Option<Life>,
+    lifecycle: Option<Lifecycle>,
     shell: Option<Shell>,
     /// The peers whose connections have greeted.
     pub(super) greeted_by: BTreeSet<u64>,
@@ -73,7 +73,7 @@ impl Host {
         let (cluster, member, peers) = (CLUSTER, id_of(number), founders());
         self.greeted_by.clear();
         let (stored, seed) = (self.directory.identity.clone(), number << 32 | self.boots);
-        let life = self.life.insert(Life::new(Settings::default(), stored, seed));
+        let lifecycle = self.lifecycle.insert(Lifecycle::new(Settings::default(), stored, seed));
         let is_first = self.directory.is_first_log;
         if self.directory.disk.log != LogContents::default() {
             let has_served = !is_first;
@@ -83,7 +83,7 @@ impl Host {
         let flags =
             Flags { cluster, member, peers, is_new: true, election_timeout: ELECTION_TIMEOUT };
         let log = self.directory.has_log.then_some(BlankLog { cluster, member, is_first });
-        life.start(Start::new(flags, log, now));
+        lifecycle.start(Start::new(flags, log, now));
         Ok(())
     }
 
@@ -106,7 +106,7 @@ impl Host {
         let disk = &self.directory.disk;
         let shell = Shell::open(&config, disk.clone(), now).map_err(|it| self.fail(&it.what))?;
         let opened = Opened::of(&config, &disk.log, shell.state.history(), peers.clone());
-        self.life.as_mut().expect("a process runs").open(opened, &disk.log, &peers, now);
+        self.lifecycle.as_mut().expect("a process runs").open(opened, &disk.log, &peers, now);
         self.shell = Some(shell);
         self.greeted_by.clear();
         Ok(())
@@ -129,30 +129,30 @@ impl Host {
 
     pub(super) fn timer(&self) -> Option<Time> {
         let wakes = [
-            self.life.as_ref().and_then(Life::poll_timeout),
+            self.lifecycle.as_ref().and_then(Lifecycle::poll_timeout),
             self.shell.as_ref().and_then(Shell::poll_timeout),
         ];
         wakes.into_iter().flatten().map(|wake| wake.at).min()
     }
 
     pub(super) fn handle_timeout(&mut self, now: Time) {
-        self.life.iter_mut().for_each(|life| life.handle_timeout(now));
+        self.lifecycle.iter_mut().for_each(|lifecycle| lifecycle.handle_timeout(now));
         self.shell(now).into_iter().for_each(Shell::handle_timeout);
     }
 
     pub(super) fn handle(&mut self, now: Time, input: Input) {
-        if let Some(life) = &mut self.life {
-            life.handle(now, input);
+        if let Some(lifecycle) = &mut self.lifecycle {
+            lifecycle.handle(now, input);
         }
     }
 
     fn identity(&self) -> Option<Identity> {
-        self.life.as_ref()?.identity()
+        self.lifecycle.as_ref()?.identity()
     }
 
     /// The input of a peer to which this member connects, if it is open.
     pub(super) fn greeting(&self) -> Option<Input> {
-        let history = self.shell.as_ref().and(self.life.as_ref())?.history();
+        let history = self.shell.as_ref().and(self.lifecycle.as_ref())?.history();
         let (from, peer_urls) = (id_of(self.number), vec![url(self.number)]);
         let greeting = Greeting { cluster: CLUSTER, from, peer_urls, history };
         Some(Input::Greeted { greeting, identity: self.identity() })
@@ -165,7 +165,7 @@ impl Host {
     }
 
     fn answer(&self, asker: u64) -> Option<Answer> {
-        if self.life.as_ref()?.is_starting() {
+        if self.lifecycle.as_ref()?.is_starting() {
             return Some(Answer { history: Some(HistoryId::default()), ..Answer::default() });
         }
         let facts = self.facts()?;
@@ -187,11 +187,11 @@ impl Host {
     }
 
     pub(super) fn admits(&self, peer: u64) -> bool {
-        self.life.as_ref().is_some_and(|life| life.admits(id_of(peer)))
+        self.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.admits(id_of(peer)))
     }
 
     pub(super) fn speaks_to(&self, peer: u64) -> bool {
-        self.life.as_ref().is_some_and(|life| life.speaks_to(id_of(peer)))
+        self.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.speaks_to(id_of(peer)))
     }
 
     /// Executes the outputs of all machines.
@@ -199,7 +199,7 @@ impl Host {
         let mut effects = Effects::default();
         let mut is_settled = false;
         loop {
-            if let Some(output) = self.life.as_mut().and_then(Life::poll_output) {
+            if let Some(output) = self.lifecycle.as_mut().and_then(Lifecycle::poll_output) {
                 self.execute(now, output, &mut effects)?;
                 is_settled = false;
             } else if is_settled {
@@ -239,21 +239,23 @@ impl Host {
     }
 
     fn settle_member(&mut self, now: Time, effects: &mut Effects) -> Result<(), String> {
-        let (Some(shell), Some(life)) = (&mut self.shell, &mut self.life) else { return Ok(()) };
+        let (Some(shell), Some(lifecycle)) = (&mut self.shell, &mut self.lifecycle) else {
+            return Ok(());
+        };
         shell.now = now;
         shell.settle();
         if let Some(fault) = shell.outbox.fault.take() {
             return Err(fault.what);
         }
-        life.observe(Arc::clone(shell.view().facts()));
+        lifecycle.observe(Arc::clone(shell.view().facts()));
         for note in shell.outbox.notes.drain(..) {
             if let Note::BecameLeader { term } = note {
                 effects.elected_in.push(term);
             }
-            Input::of_note(&note).into_iter().for_each(|input| life.handle(now, input));
+            Input::of_note(&note).into_iter().for_each(|input| lifecycle.handle(now, input));
         }
         shell.replica.check_invariants();
-        life.check_invariants();
+        lifecycle.check_invariants();
         effects.packets.append(&mut shell.outbox.packets);
         self.directory.disk = shell.disk.clone();
         Ok(())

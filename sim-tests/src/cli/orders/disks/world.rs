@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use prost::Message as _;
 use quorate_core::ids::{LogIndex, Term};
 use quorate_core::in_memory::Packet;
-use quorate_core::life::Input;
+use quorate_core::lifecycle::Input;
 use quorate_core::member::{Facts, ReplicaInput};
 use quorate_core::peer::Message;
 use quorate_core::storage::{Entry, HardState};

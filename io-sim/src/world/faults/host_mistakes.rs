@@ -1,0 +1,282 @@
+//! The operator treats machines as files: empties, rolls back, copies, moves or stops one at any
+//! moment, whatever that costs. [`limits`](crate::world::checks::excuses) says what may follow.
+
+use std::sync::Arc;
+
+use quorate_core::has_other_voters;
+use quorate_core::ids::{ClusterId, MemberId};
+use quorate_core::member::ReplicaInput;
+use quorate_core::storage::LogContents;
+use quorate_proto::etcdserverpb as pb;
+use quorate_proto::raftpb::MessageType;
+
+use super::impostors::Stray;
+use crate::world::checks::excuses::Limit;
+use crate::world::driver::{Event, MILLISECOND, Phase, SECOND, World};
+use crate::world::factory::Factory;
+use crate::world::links::exchanges::DIAL_INTERVAL;
+use crate::world::members::host::Files;
+use crate::world::observe::{Observer, Sent, Stop};
+use crate::world::plan::Setup;
+use crate::world::queue::Class;
+use crate::world::table::Content;
+
+/// Time between a copy and the stop of its member, in [`Replacement::OldCopy`].
+///
+/// [`Replacement::OldCopy`]: crate::world::plan::Replacement::OldCopy
+const COPY_AGE: u64 = 2 * SECOND;
+/// Time for which a server that is asked to stop waits for its successor.
+const HANDOVER_MAX: u64 = 500 * MILLISECOND;
+/// Time for which it then waits for its last uploads.
+const UPLOADS_MAX: u64 = 5 * SECOND;
+/// Time between two looks at both.
+const HANDOVER_POLL: u64 = 10 * MILLISECOND;
+
+/// A copy of a member's directory.
+#[derive(Clone)]
+pub(crate) struct OldCopy {
+    cluster: ClusterId,
+    member: MemberId,
+    log: LogContents,
+    store: Content,
+    files: Files,
+    /// The members at that time.
+    members: Arc<[pb::Member]>,
+    /// Whether it takes the directory's place at the next start.
+    is_due: bool,
+    /// The number of recoveries and restores before it.
+    remedies: u64,
+}
+
+/// A later step of something that the operator has begun.
+pub(crate) enum Sequel {
+    /// The member is stopped for that long, to get its old copy.
+    StopForCopy(u64),
+    /// The machine gets this directory, and is off for that long.
+    RollBack(Box<OldCopy>, u64),
+    /// The member hands over by the first time, and then stops for as long as the second.
+    Stop(u64, u64),
+    /// The same for its last uploads, in the run of this number.
+    Upload { by: u64, rest: u64, boot: u64 },
+    /// All machines but those in this bit mask lose power and their disks, for that long.
+    LoseOthers(u64, u64),
+    /// The machine is emptied, and is off for that long.
+    Empty(u64),
+}
+
+impl<F: Factory, O: Observer> World<F, O> {
+    /// Does the part of the setup whose time has come.
+    pub(crate) fn operate(&mut self, setup: Setup) {
+        if self.phase != Phase::Faults {
+            return;
+        }
+        self.note(None, || {
+            let mut text = String::from("! ");
+            setup.write(&mut text);
+            text
+        });
+        self.count_fired(setup.word());
+        let (now, count) = (self.now(), self.nodes.len());
+        let number = |node: u64| node as usize % count;
+        match setup {
+            Setup::Stop { node, rest, .. } => self.stop_orderly(number(node), rest),
+            Setup::Empty { node, rest, .. } => self.empty(number(node), rest),
+            Setup::RollBack { node, age, rest, .. } => {
+                if let Some(copy) = self.copy_of(number(node)) {
+                    let sequel = Sequel::RollBack(copy.into(), rest);
+                    self.schedule_sequel(number(node), now.saturating_add(age), sequel);
+                }
+            }
+            _ if setup.changes_limits() => self.begin_limit_change(setup),
+            other => self.operate_join(other),
+        }
+    }
+
+    pub(crate) fn schedule_sequel(&mut self, node: usize, at: u64, sequel: Sequel) {
+        self.queue.push(at, Class::Fault, Event::Sequel(node, sequel));
+    }
+
+    pub(crate) fn go_on_operating(&mut self, node: usize, sequel: Sequel) {
+        match sequel {
+            Sequel::Upload { by, rest, boot } => self.finish_uploads(node, by, rest, boot),
+            _ if self.phase != Phase::Faults => {}
+            Sequel::StopForCopy(rest) => {
+                let member = &mut self.nodes[node];
+                let copy = member.old_copy.take().filter(|_| member.is_up());
+                member.old_copy = copy.map(|copy| OldCopy { is_due: true, ..copy });
+                self.crash(node, rest, Stop::Crash);
+            }
+            // etcd's flags would be those of another member by now.
+            Sequel::RollBack(copy, _)
+                if self.join.is_none() && copy.member != self.nodes[node].id() => {}
+            Sequel::RollBack(copy, rest) => {
+                self.has_risked_quorum = true;
+                self.switch_off(node, rest);
+                self.roll_back(node, *copy);
+            }
+            Sequel::Stop(by, rest) if self.now() < by && self.nodes[node].role.is_leader => {
+                self.schedule_sequel(node, self.now() + HANDOVER_POLL, Sequel::Stop(by, rest));
+            }
+            Sequel::Stop(_, rest) => {
+                let (by, boot) = (self.now() + UPLOADS_MAX, self.nodes[node].boot);
+                self.finish_uploads(node, by, rest, boot);
+            }
+            Sequel::LoseOthers(survivors, rest) => {
+                for other in (0..self.nodes.len()).filter(|other| survivors >> other & 1 == 0) {
+                    self.stop(other, Stop::Crash, false);
+                    self.empty(other, rest);
+                }
+            }
+            Sequel::Empty(rest) => self.empty(node, rest),
+        }
+    }
+
+    /// Members keep connecting, and the operator looks after the machines.
+    pub(crate) fn tend_machines(&mut self) {
+        self.queue.push(self.now() + DIAL_INTERVAL, Class::Client, Event::Tend);
+        (0..self.nodes.len()).for_each(|node| self.await_greetings(node));
+        self.tend_join();
+        self.tend_limits();
+        if self.phase != Phase::Faults {
+            self.end_strays();
+        }
+    }
+
+    /// The operator empties all machines that are not what they should be.
+    pub(crate) fn end_strays(&mut self) {
+        for node in 0..self.nodes.len() {
+            if self.nodes[node].host.stray.is_some() {
+                self.move_directory_away(node);
+            }
+        }
+    }
+
+    /// Stops a member as the server does at a signal: a leader hands over first.
+    fn stop_orderly(&mut self, node: usize, rest: u64) {
+        if self.nodes[node].role.is_leader {
+            let why = "this member is shutting down";
+            self.give_replica(node, ReplicaInput::TransferLeader { to: None, why });
+        }
+        self.go_on_operating(node, Sequel::Stop(self.now() + HANDOVER_MAX, rest));
+    }
+
+    /// Ends the process once its backup has stopped, or the time for that or the faults is over.
+    fn finish_uploads(&mut self, node: usize, by: u64, rest: u64, boot: u64) {
+        let next = self.now() + HANDOVER_POLL;
+        let may_wait = self.nodes[node].boot == boot && next < by.min(self.plan.healing());
+        if may_wait && !self.stop_backup(node) {
+            return self.schedule_sequel(node, next, Sequel::Upload { by, rest, boot });
+        }
+        self.switch_off(node, rest);
+    }
+
+    /// Ends the process, whose last messages still arrive. None starts for that long.
+    pub(crate) fn switch_off(&mut self, node: usize, rest: u64) {
+        self.stop(node, Stop::Crash, true);
+        let until = self.now().saturating_add(rest).min(self.plan.healing());
+        let host = &mut self.nodes[node].host;
+        host.end();
+        host.off_until = host.off_until.max(until);
+        self.start_after(node, rest);
+    }
+
+    fn empty(&mut self, node: usize, rest: u64) {
+        if self.nodes[node].is_member() {
+            self.has_risked_quorum = true;
+            self.switch_off(node, rest);
+            self.lose_disk(node);
+        }
+    }
+
+    /// Empties the machine that acknowledges a cluster's first entry, if the setup says so.
+    pub(crate) fn note_acknowledgement(&mut self, node: usize, sent: Sent) {
+        let is_it = sent.kind == MessageType::MsgAppResp && !sent.reject;
+        if is_it && let Some(rest) = self.founder_emptied_for.take() {
+            self.count_fired("empty-founder");
+            self.schedule_sequel(node, self.now(), Sequel::Empty(rest));
+        }
+    }
+
+    /// The durable content of a member's directory, if it has entries and all its rows.
+    pub(crate) fn copy_of(&self, node: usize) -> Option<OldCopy> {
+        let member = &self.nodes[node];
+        if !member.is_member() || member.disk.store.lacks_rows() || member.restored_at.is_some() {
+            return None;
+        }
+        let log = member.disk.log.copy(&member.disk.log.beginning()).ok()?.without_torn_beginning();
+        (log != LogContents::default()).then(|| OldCopy {
+            cluster: member.config.cluster,
+            member: member.id(),
+            log,
+            store: member.disk.store.durable().clone(),
+            files: member.host.files.clone(),
+            members: Arc::clone(&member.known),
+            is_due: false,
+            remedies: self.commits.remedies,
+        })
+    }
+
+    /// Copies a running member's directory. Later the member is stopped for `rest`.
+    pub(crate) fn copy_directory(&mut self, node: usize, rest: u64) -> bool {
+        if !self.nodes[node].is_up() || self.nodes[node].old_copy.is_some() {
+            return false;
+        }
+        let Some(copy) = self.copy_of(node) else { return false };
+        self.nodes[node].old_copy = Some(copy);
+        self.schedule_sequel(node, self.now() + COPY_AGE, Sequel::StopForCopy(rest));
+        true
+    }
+
+    /// Puts the copy in place of the directory of a member that was stopped for that.
+    pub(crate) fn put_old_copy_back(&mut self, node: usize) {
+        let copy = self.nodes[node].old_copy.take_if(|copy| copy.is_due);
+        if let Some(copy) = copy.filter(|_| self.may_lose(node) && !self.is_healed(node)) {
+            self.roll_back(node, copy);
+        }
+    }
+
+    /// Gives a machine that is off the copy in place of its directory.
+    pub(crate) fn roll_back(&mut self, node: usize, copy: OldCopy) {
+        let OldCopy { cluster, member: id, log, store, files, members, remedies, .. } = copy;
+        let is_elsewhere = self.have_others_all(node, &members);
+        self.lose_disk(node);
+        let is_second = self.machine_of(id).is_some_and(|other| other != node);
+        let last = log.entries.last().map_or(log.metadata.index, |entry| entry.index);
+        // A newcomer's log may have only a term, and no voters at all.
+        let is_alone = has_other_voters(&log, MemberId(0)) && !has_other_voters(&log, id);
+        let is_outgrown = self.member_list.voters().iter().any(|voter| *voter != id);
+        let fork = (is_alone && is_outgrown).then_some(Stray::Fork(last));
+        let is_replaced = remedies < self.commits.remedies;
+        let is_left_out = cluster != self.cluster || !self.member_list.contains(id);
+        let left_out = (is_replaced && is_left_out).then_some(Stray::LeftOut);
+        let stray = if is_second { Some(Stray::Copy) } else { left_out.or(fork) };
+        if stray.is_none() {
+            self.note_old_copy(id, is_elsewhere);
+            if is_alone || is_replaced {
+                self.cross(Limit::Rollback);
+            }
+        }
+        let member = &mut self.nodes[node];
+        (member.config.cluster, member.config.member) = (cluster, id);
+        member.fill_disk(log, store);
+        (member.host.files, member.host.stray) = (files, stray);
+        self.note(Some(node), || String::from("= old copy put back"));
+        self.count_fired(if fork.is_some() { "old-sole-voter" } else { "old-copy" });
+    }
+
+    /// Whether the members are still these, and all others are ahead of the one on this machine.
+    fn have_others_all(&self, node: usize, members: &[pb::Member]) -> bool {
+        let own = &self.nodes[node];
+        let upto = own.disk.log.last();
+        let is_ahead = |member: &pb::Member| {
+            let other = self.machine_of(MemberId(member.id)).map(|at| &self.nodes[at]);
+            other.is_some_and(|other| {
+                other.applied.0 > upto && other.role.leader.is_some() && other.role.term >= own.term
+            })
+        };
+        members == self.member_list.members
+            && !self.has_risked_quorum
+            && self.clients.operator.unconfirmed.is_empty()
+            && members.iter().filter(|member| member.id != own.id().get()).all(is_ahead)
+    }
+}

@@ -1,0 +1,190 @@
+//! Mistakes of an operator who starts a member, and how that operator follows the advice.
+
+use std::sync::Arc;
+
+use quorate_core::Machine;
+use quorate_core::config::Peer;
+use quorate_core::ids::{ClusterId, LogIndex, Term};
+use quorate_core::member::{ApplyRules, Config, StateInput, StateOutput, ToState};
+use quorate_core::membership::MemberRecord;
+use quorate_core::schema::{encode_metadata, own_meta};
+use quorate_core::storage::{
+    HardState, LogContents, SnapshotMetadata, StateRead as _, Table, Write,
+};
+use quorate_core::time::Time;
+use quorate_proto::raftpb::ConfState;
+
+use super::impostors::Stray;
+use crate::world::checks::excuses::Limit;
+use crate::world::driver::{MILLISECOND, Phase, World};
+use crate::world::factory::Factory;
+use crate::world::member_config::{first_members, id_base};
+use crate::world::node::Node;
+use crate::world::observe::{Observer, Stop, Verdict};
+use crate::world::plan::Replacement;
+use crate::world::table::Content;
+
+/// Time in which an operator reads advice, and follows it.
+const READING: u64 = 300 * MILLISECOND;
+
+/// Replaces the members and the position of a store, as a restore does.
+pub(crate) fn give_to_new_cluster(store: &mut Content, peers: Vec<Peer>) -> SnapshotMetadata {
+    let voters = peers.iter().map(|peer| peer.id.get()).collect();
+    let metadata = SnapshotMetadata {
+        index: LogIndex(peers.len() as u64),
+        term: Term(1),
+        conf_state: ConfState { voters, ..ConfState::default() },
+    };
+    let own = own_meta();
+    let own = own.map(|name| Write { table: Table::Meta, key: name.into(), value: None });
+    let members = [Table::Members, Table::MembersRemoved].map(|table| store.rows_of(table));
+    let members = members.into_iter().flatten().map(|row| Write { value: None, ..row });
+    let record = |Peer { id, name, peer_urls }| {
+        MemberRecord { id: id.get(), name, peer_urls, ..MemberRecord::default() }.row()
+    };
+    let new = peers.into_iter().map(record).chain(encode_metadata(&metadata));
+    store.apply(&own.chain(members).chain(new).collect::<Vec<_>>());
+    metadata
+}
+
+/// The log beside a store that was restored at this position.
+pub(crate) fn log_of_restore(metadata: SnapshotMetadata) -> LogContents {
+    let hard_state = HardState { term: Term(1), vote: 1, commit: metadata.index };
+    LogContents { metadata, hard_state, entries: Vec::new() }
+}
+
+impl<F: Factory, O: Observer> World<F, O> {
+    /// Changes the flags of a member that gets an empty disk.
+    pub(crate) fn choose_flags(&mut self, node: usize, replacement: Replacement) {
+        let (member, cluster) = (self.nodes[node].id(), self.nodes[node].config.cluster);
+        let flags = &mut self.nodes[node].host.flags;
+        match replacement {
+            Replacement::Existing => flags.is_new = false,
+            Replacement::GrownList | Replacement::ForgottenExisting => {
+                flags.peers.retain(|peer| peer.id <= member);
+                let is_first = member.get() == id_base(&self.setup) + 1;
+                flags.is_new = is_first || replacement == Replacement::ForgottenExisting;
+                flags.cluster = if is_first { cluster } else { ClusterId(!member.get()) };
+            }
+            Replacement::SameFlags
+            | Replacement::Restored
+            | Replacement::OldCopy
+            | Replacement::LateRollback => {}
+        }
+    }
+
+    /// Whether a restore with the first members' flags gives the running cluster's ID and members.
+    pub(crate) fn has_first_members(&self) -> bool {
+        let first = first_members(&self.plan, &self.setup).into_iter().map(|peer| peer.id.get());
+        self.member_list.members.iter().map(|it| it.id).eq(first)
+    }
+
+    /// Gives a member that has an empty disk these rows, as `utl snapshot restore` does.
+    pub(crate) fn restore(&mut self, node: usize, mut store: Content) {
+        let peers = first_members(&self.plan, &self.setup);
+        let log = log_of_restore(give_to_new_cluster(&mut store, peers));
+        self.has_restored = true;
+        self.nodes[node].restored_at = Some(store.revision());
+        self.nodes[node].fill_disk(log, store);
+    }
+
+    /// A member stops because of another history, or as a copy. That is right only if it has
+    /// not the cluster's data; its operator then starts it on an empty directory. Now and then, a
+    /// supervisor is quicker, and starts it with its data. A stop that `is_lasting` prevents that.
+    pub(crate) fn follow_advice(&mut self, node: usize, advice: &str, is_lasting: bool) {
+        let member = &self.nodes[node];
+        let is_sound = member.host.stray.is_none_or(|stray| stray == Stray::Successor);
+        let is_sound = is_sound && member.restored_at.is_none();
+        // A founder that has applied nothing cannot tell this from a restore that has left it out.
+        if is_sound && self.has_restored && member.begun_at.is_none() {
+            self.has_risked_quorum = true;
+        } else if is_sound {
+            let id = member.config.member;
+            let is_copy =
+                |it: &Node<F>| it.host.stray == Some(Stray::Copy) && it.config.member == id;
+            let mut listed = member.known.iter().filter(|it| it.id == id.get());
+            let has_moved = listed.all(|it| it.peer_ur_ls != member.host.urls);
+            let has_other_list = |it: &Node<F>| it.serves_clients() && it.host.has_other_list;
+            // The manual says that such a member can take itself for a copy.
+            if has_moved && self.nodes.iter().any(has_other_list) {
+                return self.switch_off(node, READING);
+            }
+            if has_moved && self.nodes.iter().any(is_copy) {
+                self.cross(Limit::Copy);
+            }
+            let has_returned =
+                |it: &Node<F>| it.is_up() && self.unknown_to_survivor.contains(&it.config.member);
+            if self.nodes.iter().any(has_returned) {
+                self.cross(Limit::Rollback);
+            }
+            let what = format!("member {id} has its cluster's history, but stops: {advice}");
+            self.object(Verdict::Crash, "history", what);
+        }
+        self.note(Some(node), || format!("= {advice}"));
+        self.count_fired("other-history");
+        let member = &mut self.nodes[node];
+        member.host.files.marker = is_lasting.then(|| advice.to_owned());
+        if member.host.files.was_restarted || self.phase != Phase::Faults || member.rng.one_in(2) {
+            return self.move_directory_away(node);
+        }
+        member.host.files.was_restarted = true;
+        self.count_fired("restarted-with-data");
+        self.switch_off(node, READING);
+    }
+
+    /// The operator empties a machine that has the wrong data, and corrects its flags.
+    pub(crate) fn move_directory_away(&mut self, node: usize) {
+        self.stop(node, Stop::Crash, false);
+        self.nodes[node].host.flags.is_new &= self.nodes[node].is_member();
+        self.lose_disk(node);
+        self.start_after(node, READING);
+    }
+
+    /// Checks that an older release does not open a store with a newer layout.
+    fn check_layout_refused(&mut self, node: usize, older: &Config) {
+        let store = self.nodes[node].disk.store.snapshot();
+        let layout = store.get(Table::Meta, b"quorate.layout").ok().flatten();
+        let is_newer =
+            layout.is_some_and(|it| it[..] > older.rules_known.number().to_be_bytes()[..]);
+        if is_newer && self.factory.open_state(older, Arc::new(store), Time::ZERO).is_ok() {
+            let what = format!("member {} opens a layout that it does not know", older.member);
+            self.object(Verdict::Correctness, "version", what);
+        }
+    }
+
+    /// The first release is started after the rules have changed. It sets the store aside, and
+    /// fills another from the log by its own rules. Then the newest release is started again.
+    pub(crate) fn roll_back_late(&mut self, node: usize, rest: u64) -> bool {
+        let member = &self.nodes[node];
+        let upto = member.applied.0;
+        let is_newer = member.view.as_ref().is_some_and(|view| {
+            view.facts().apply_rules > ApplyRules::First && !view.facts().is_fenced
+        });
+        let may_refill = !member.config.log_is_from_etcd && !member.config.newcomers_need_snapshot;
+        if !is_newer || !may_refill || !self.may_lose(node) {
+            return false;
+        }
+        self.crash(node, rest, Stop::Crash);
+        let now = self.now();
+        let mut config = self.nodes[node].config.clone();
+        config.rules_known = ApplyRules::First;
+        self.check_layout_refused(node, &config);
+        let member = &mut self.nodes[node];
+        let Ok(log) = member.disk.log.load(&SnapshotMetadata::default()) else { return false };
+        let (now, empty) = (member.clock.local(now), Arc::new(Content::default()));
+        let Ok(mut state) = self.factory.open_state(&config, empty, now) else { return false };
+        let entries = log.entries.into_iter().take_while(|entry| entry.index <= upto).collect();
+        state.handle(now, StateInput::FromReplica(ToState::Committed { entries }));
+        let mut rows = Vec::new();
+        while let Some(output) = state.poll_output() {
+            if let StateOutput::Store(batch) = output {
+                rows.extend(batch.writes);
+            }
+        }
+        member.disk.store.replace(&rows);
+        self.note(Some(node), || String::from("= store filled by the first release"));
+        self.count_fired("late-rollback");
+        self.lose_store(node, upto);
+        true
+    }
+}

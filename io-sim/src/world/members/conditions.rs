@@ -1,0 +1,137 @@
+//! What members learn about their machines: the size of the store, free space, and free memory.
+//!
+//! The shell of a real member measures these. Here they follow from the store's content and from
+//! the plan's faults.
+
+use std::sync::Arc;
+
+use quorate_core::disk_budget::Work;
+use quorate_core::input::Memory;
+use quorate_core::member::StateInput;
+use quorate_core::time::Time;
+
+use crate::world::driver::{Ending, Event, Phase, World};
+use crate::world::factory::Factory;
+use crate::world::observe::{Observer, Verdict};
+use crate::world::plan::Fault;
+use crate::world::plan::numbers::MemoryLeft;
+use crate::world::queue::Class;
+use crate::world::rng::{Purpose, Rng};
+
+impl<F: Factory, O: Observer> World<F, O> {
+    /// Applies a fault to a running member. Returns false if it is down.
+    pub(crate) fn change_conditions(&mut self, node: usize, fault: Fault) -> bool {
+        if !self.nodes[node].is_up() {
+            return false;
+        }
+        match fault {
+            Fault::FillDisk { rest, .. } => {
+                self.nodes[node].space.fill(rest);
+                self.report_size(node);
+                self.end_after(node, rest, Ending::FullDisk);
+            }
+            Fault::Starve { level, rest, .. } => {
+                let memory = match MemoryLeft::of(level) {
+                    MemoryLeft::Little => Memory::Short,
+                    MemoryLeft::None => Memory::Out,
+                };
+                self.give_state(node, StateInput::Memory(memory));
+                self.end_after(node, rest, Ending::LowMemory);
+            }
+            Fault::RewriteFiles { .. } => _ = self.defragment(node, Work::RequestedDefragmentation),
+            _ => return false,
+        }
+        true
+    }
+
+    pub(crate) fn end_after(&mut self, node: usize, rest: u64, ending: Ending) {
+        let (at, boot) = (self.now().saturating_add(rest), self.nodes[node].boot);
+        self.queue.push(at, Class::Fault, Event::Ends(node, boot, ending));
+    }
+
+    /// The member's disk has space again.
+    pub(crate) fn give_space_back(&mut self, node: usize) {
+        self.nodes[node].space.clear();
+        self.report_size(node);
+    }
+
+    /// Whether other programs compete for the disks: from the first full one until faults end.
+    fn is_space_contended(&self) -> bool {
+        self.phase == Phase::Faults && self.fired.contains_key("fill-disk")
+    }
+
+    /// Writes as much as a store of `bytes` has. Returns false if the member's budget refuses.
+    pub(crate) fn write_work(&mut self, node: usize, work: Work, bytes: u64) -> bool {
+        let now = self.now();
+        // A stream of its own, so that the draws change nothing else.
+        let place = now << 8 | (node as u64) << 4 | work as u64;
+        let others =
+            self.is_space_contended().then(|| Rng::new(self.plan.seed, Purpose::Disk, place));
+        let written = self.nodes[node].space.write(Time(now), work, bytes, others);
+        if written == Ok(false) {
+            self.note(Some(node), || format!("no space for {work:?}"));
+        }
+        written.unwrap_or_else(|what| {
+            let what = format!("member {}: {what}", self.nodes[node].id());
+            self.object(Verdict::Correctness, "space", what);
+            false
+        })
+    }
+
+    /// Rewrites the store's files, if their copy fits.
+    fn defragment(&mut self, node: usize, work: Work) -> bool {
+        let snapshot = self.nodes[node].disk.store.snapshot();
+        let fits = self.write_work(node, work, snapshot.bytes());
+        if fits {
+            self.nodes[node].files_bytes = snapshot.bytes();
+            self.give_state(node, StateInput::FilesRewritten { snapshot: Arc::new(snapshot) });
+            self.report_size(node);
+        }
+        fits
+    }
+
+    /// Does the work that a running member begins by itself, while space matters.
+    pub(crate) fn do_background_work(&mut self, node: usize) {
+        if !self.is_space_contended() || !self.nodes[node].is_up() {
+            return;
+        }
+        let now = Time(self.now());
+        let member = &mut self.nodes[node];
+        let in_use = member.disk.store.snapshot().bytes();
+        if member.space.begins_defragmentation(now, member.files_bytes, in_use) {
+            let is_complete = self.defragment(node, Work::AutomaticDefragmentation);
+            self.nodes[node].space.end_defragmentation(now, is_complete);
+        }
+        // Nothing in the core depends on these files.
+        for work in [Work::StoreMerge, Work::Diagnostics, Work::LogLines] {
+            self.write_work(node, work, in_use);
+        }
+        self.write_work(node, Work::KeepingDiagnostics, 0);
+    }
+
+    /// Tells a running member the size of its store. Files shrink only when they are rewritten.
+    pub(crate) fn report_size(&mut self, node: usize) {
+        let member = &mut self.nodes[node];
+        if !member.is_up() {
+            return;
+        }
+        let in_use = member.disk.store.snapshot().bytes();
+        member.files_bytes = member.files_bytes.max(in_use);
+        let (allocated, is_disk_low) = (member.files_bytes, member.space.is_low());
+        if is_disk_low != member.space.is_filled() {
+            let what = format!("member {} finds its disk low: {is_disk_low}, wrongly", member.id());
+            self.object(Verdict::Correctness, "space", what);
+        }
+        self.give_state(node, StateInput::DbSize { allocated, in_use, is_disk_low });
+    }
+
+    /// Faults are over: there is space and memory again.
+    pub(crate) fn restore_conditions(&mut self, node: usize) {
+        if self.nodes[node].space.clear() {
+            self.report_size(node);
+        }
+        if self.fired.contains_key("starve") && self.nodes[node].is_up() {
+            self.give_state(node, StateInput::Memory(Memory::Enough));
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! A machine's flags, addresses and small files, and the `Lifecycle` of its process.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::autopilot::FormerCluster;
+use quorate_core::ids::MemberId;
+use quorate_core::lifecycle::{Identity, Lifecycle};
+use quorate_core::member::Config;
+use quorate_core::start::Flags;
+
+use crate::world::checks::acknowledged_writes::Ballot;
+use crate::world::checks::spin::Spin;
+use crate::world::faults::impostors::Stray;
+
+/// The small files of a data directory, and what the simulator notes about it.
+#[derive(Clone, Default)]
+pub(crate) struct Files {
+    /// Whether the disk has a log, if only an empty one.
+    pub(crate) has_log: bool,
+    /// Whether that log is known to be the member's first one.
+    pub(crate) is_first_log: bool,
+    pub(crate) identity: Option<Identity>,
+    pub(crate) former: Option<FormerCluster>,
+    /// The advice of a run that has met another history.
+    pub(crate) marker: Option<String>,
+    /// Whether a supervisor has started the member again after it had stopped for that.
+    pub(crate) was_restarted: bool,
+    /// The first revision of a cluster that this machine has restored from the backup.
+    pub(crate) restored_revision: Option<i64>,
+    /// When the log was created. No member knows it: it tells the oracles one disk from another.
+    pub(crate) created_at: u64,
+    /// For each member whose messages were taken here: `created_at` of the first sender.
+    pub(crate) senders: BTreeMap<MemberId, u64>,
+}
+
+/// A machine's flags and files, and the part of its process that knows who it is.
+pub(crate) struct Host {
+    pub(crate) flags: Flags,
+    /// The URLs that lead to this machine.
+    pub(crate) urls: Vec<String>,
+    pub(crate) files: Files,
+    pub(crate) stray: Option<Stray>,
+    /// The operator starts no process before this time.
+    pub(crate) off_until: u64,
+    /// The disk with the log is not mounted before this time.
+    pub(crate) log_mounted_at: u64,
+    pub(crate) lifecycle: Option<Lifecycle>,
+    /// Whether its process has started with the `--join` of a second cluster.
+    pub(crate) has_other_list: bool,
+    pub(crate) ballot: Ballot,
+    /// The URLs with which its connections have greeted.
+    pub(crate) greets_with: Vec<String>,
+    /// The machines that have greeted in this run, by number.
+    pub(crate) greeted: BTreeSet<usize>,
+    /// The members of which a peer has told this process that it knows another disk.
+    pub(crate) told_of: BTreeSet<MemberId>,
+    /// The instant of the next turn that is on its way; 0 if none is.
+    pub(crate) armed: u64,
+    /// It grows with each end and each decision. Answers reach no later run.
+    pub(crate) run: u64,
+    pub(crate) spin: Spin,
+}
+
+impl Host {
+    /// One of the first members, or a spare machine.
+    pub(crate) fn new(config: &Config) -> Self {
+        let Config { cluster, member, election_timeout, .. } = *config;
+        let peers = config.bootstrap.clone();
+        let own = peers.iter().find(|peer| peer.id == member);
+        Self {
+            urls: own.map_or_else(Vec::new, |peer| peer.peer_urls.clone()),
+            flags: Flags { cluster, member, peers, is_new: true, election_timeout },
+            files: Files::default(),
+            stray: None,
+            off_until: 0,
+            log_mounted_at: 0,
+            lifecycle: None,
+            has_other_list: false,
+            ballot: Ballot::default(),
+            greets_with: Vec::new(),
+            greeted: BTreeSet::new(),
+            told_of: BTreeSet::new(),
+            armed: 0,
+            run: 0,
+            spin: Spin::default(),
+        }
+    }
+
+    /// Whether the process runs, and has not decided who it is.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.lifecycle.as_ref().is_some_and(Lifecycle::is_starting)
+    }
+
+    /// The process ends.
+    pub(crate) fn end(&mut self) {
+        self.lifecycle = None;
+        self.told_of.clear();
+        self.ballot.forget_shown();
+        self.close_connections();
+    }
+
+    pub(crate) fn close_connections(&mut self) {
+        self.armed = 0;
+        self.greeted.clear();
+        self.run += 1;
+    }
+
+    /// Whether that peer's messages are taken.
+    pub(crate) fn admits(&self, peer: MemberId) -> bool {
+        self.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.admits(peer))
+    }
+
+    /// Whether messages to that peer leave.
+    pub(crate) fn speaks_to(&self, peer: MemberId) -> bool {
+        self.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.speaks_to(peer))
+    }
+
+    /// The URLs at which this process tries to reach that member, in their order.
+    pub(crate) fn routes_to(&self, member: MemberId) -> impl Iterator<Item = &String> {
+        self.lifecycle.iter().flat_map(move |lifecycle| lifecycle.book().urls_of(member))
+    }
+
+    /// Whether this process keeps connecting to that machine, whomever it expects there.
+    pub(crate) fn connects_to(&self, other: &Self) -> bool {
+        let routes =
+            self.lifecycle.iter().flat_map(|lifecycle| lifecycle.book().routes().into_values());
+        routes.flatten().any(|url| other.urls.contains(&url))
+    }
+}

@@ -1,0 +1,320 @@
+//! The turns of a member's two machines.
+//!
+//! ```text
+//!   inbox --> inputs, and the timer --> outputs, one by one --> checks --> next turn, next timer
+//! ```
+//!
+//! A turn happens at one instant of the simulator. The machine then stays busy for a while.
+
+use quorate_core::Machine;
+use quorate_core::ids::LogIndex;
+use quorate_core::member::{ReplicaInput, ReplicaOutput, StateInput, StateOutput, ToState};
+use quorate_core::time::Time;
+use quorate_proto::raftpb::MessageType;
+
+use super::inbox::Arrival;
+use super::node::Part;
+use super::order::Course;
+use super::recorded::Replay;
+use super::turns::{PlannedCrash, has_room};
+use crate::world::driver::{Event, World};
+use crate::world::engine::describe::Describe;
+use crate::world::factory::Factory;
+use crate::world::observations::troubles::Trouble;
+use crate::world::observe::{CallId, Observer, Sent, Stop, Verdict};
+use crate::world::queue::Class;
+use crate::world::shell_observation::ShellObservation;
+
+impl<F: Factory, O: Observer> World<F, O> {
+    /// Puts an input in the replica's inbox.
+    pub(crate) fn give_replica(&mut self, node: usize, input: ReplicaInput) {
+        let (arrival, inbox) = (self.arrival(input), &mut self.nodes[node].replica_inbox);
+        if has_room(inbox.ready(), &arrival.input) {
+            let held_until = inbox.push(arrival, &mut self.orders[node]);
+            self.follow_inbox(node, Part::Replica, held_until);
+        }
+    }
+
+    /// Puts an input in the state's inbox.
+    pub(crate) fn give_state(&mut self, node: usize, input: StateInput) {
+        let arrival = self.arrival(input);
+        let held_until = self.nodes[node].state_inbox.push(arrival, &mut self.orders[node]);
+        self.follow_inbox(node, Part::State, held_until);
+    }
+
+    fn arrival<I>(&self, input: I) -> Arrival<I> {
+        Arrival { input, at: self.now(), depth: self.queue.depth }
+    }
+
+    /// Gives a machine the held inputs whose time is over.
+    pub(crate) fn release_inputs(&mut self, node: usize, part: Part) {
+        match part {
+            Part::Replica => self.nodes[node].replica_inbox.release_due(self.queue.now()),
+            Part::State => self.nodes[node].state_inbox.release_due(self.queue.now()),
+        }
+        self.follow_inbox(node, part, None);
+    }
+
+    /// Schedules a turn if inputs are ready, and the end of a hold that has begun.
+    fn follow_inbox(&mut self, node: usize, part: Part, held_until: Option<u64>) {
+        if let Some(at) = held_until {
+            self.note_step(node, part, at);
+            self.queue.push(at, Class::Machine, Event::Release(node, self.nodes[node].boot, part));
+        }
+        if self.nodes[node].ready_inputs(part) > 0 {
+            self.wake(node, part);
+        }
+    }
+
+    /// Wakes both state machines, because the member's clock changed.
+    pub(crate) fn wake_both(&mut self, node: usize) {
+        self.wake(node, Part::Replica);
+        self.wake(node, Part::State);
+    }
+
+    /// Schedules a state machine's turn for as soon as it is free.
+    pub(crate) fn wake(&mut self, node: usize, part: Part) {
+        let now = self.queue.now();
+        let member = &mut self.nodes[node];
+        let turn = &mut member.turns[part as usize];
+        if turn.is_due || member.machines.is_none() {
+            return;
+        }
+        turn.is_due = true;
+        if turn.busy_until <= now {
+            self.ready.push_back((node, part));
+        } else {
+            let event = Event::Turn(node, member.boot, part);
+            self.queue.push(turn.busy_until, Class::Machine, event);
+        }
+    }
+
+    pub(crate) fn take_turn(&mut self, node: usize, part: Part) {
+        if !self.nodes[node].is_up() || self.violation.is_some() {
+            return;
+        }
+        let now = self.queue.now();
+        self.begin_step(node);
+        let busy = self.nodes[node].draw_turn(now, part, self.plan.fault_profile.step_us);
+        let turn = &mut self.nodes[node].turns[part as usize];
+        (turn.is_due, turn.is_running) = (false, true);
+        turn.busy_until = turn.busy_until.max(now + busy);
+        self.note_step(node, part, now + busy);
+        self.trace.begin(now, node, part as u8);
+        self.feed(node, part);
+        match part {
+            Part::Replica => self.drain_replica(node),
+            Part::State => self.drain_state(node),
+        }
+        self.trace.end();
+        self.end_turn(node, part);
+        self.review_clients(node);
+    }
+
+    /// Gives a machine the inputs and the timer of one turn.
+    fn feed(&mut self, node: usize, part: Part) {
+        let (now, member) = (self.queue.now(), &mut self.nodes[node]);
+        let Course { inputs, timeout_after, duration } =
+            self.orders[node].course(member.ready_inputs(part));
+        let last_at = std::mem::replace(&mut member.turns[part as usize].last_at, now);
+        member.turns[part as usize].first_clock = None;
+        let mut at = last_at.max(now.saturating_sub(duration));
+        let mut has_timed = false;
+        self.queue.depth = 0;
+        for fed in 0..=inputs {
+            if timeout_after == Some(fed) {
+                self.feed_timeout(node, part, self.nodes[node].clock.local(at));
+                has_timed = at == now;
+            }
+            match part {
+                _ if fed == inputs => {}
+                Part::Replica => self.feed_replica(node, &mut at),
+                Part::State => self.feed_state(node, &mut at),
+            }
+        }
+        let local = self.nodes[node].clock.local(now);
+        if !has_timed && self.nodes[node].timer(part).is_some_and(|wake| wake.at <= local) {
+            self.feed_timeout(node, part, local);
+        }
+    }
+
+    /// Notes that a machine takes an input. The turn's time `at` advances to the input's arrival.
+    /// Returns the input, and the member's clock at that time.
+    fn take_input<I: Describe>(&mut self, node: usize, it: Arrival<I>, at: &mut u64) -> (I, Time) {
+        *at = it.at.max(*at);
+        self.queue.depth = self.queue.depth.max(it.depth + 1);
+        self.steps.count();
+        self.note(Some(node), || it.input.describe());
+        (it.input, self.nodes[node].clock.local(*at))
+    }
+
+    fn feed_replica(&mut self, node: usize, at: &mut u64) {
+        let Some(arrival) = self.nodes[node].replica_inbox.pop() else { return };
+        let (input, clock) = self.take_input(node, arrival, at);
+        self.nodes[node].turns[Part::Replica as usize].first_clock.get_or_insert(clock);
+        self.trace.take(&input);
+        self.nodes[node].conf_state_index.follow(&input);
+        self.twins.note_replica(node, &input);
+        match input {
+            ReplicaInput::TransferLeader { .. } => self.trouble(node, Trouble::HandoverRequest, 0),
+            ReplicaInput::ConnectionRefused { by } => {
+                self.trouble(node, Trouble::RefusedConnection(by), 0);
+            }
+            _ => {}
+        }
+        if let ReplicaInput::Peer { from, message } = &input {
+            let accepts = message.r#type() == MessageType::MsgAppResp && !message.reject;
+            let acknowledged = LogIndex(if accepts { message.index } else { 0 });
+            let (member, from) = (self.nodes[node].id(), *from);
+            self.tell_shell(&ShellObservation::Heard { member, from, clock, acknowledged });
+            if message.to == member.get() {
+                self.tell_shell(&ShellObservation::Took(Sent::of(from, member, message)));
+            }
+        }
+        let Some(machines) = &mut self.nodes[node].machines else { return };
+        self.factory.handle_replica(&mut machines.replica, clock, input);
+    }
+
+    fn feed_state(&mut self, node: usize, at: &mut u64) {
+        let Some(arrival) = self.nodes[node].state_inbox.pop() else { return };
+        let (mut input, clock) = self.take_input(node, arrival, at);
+        self.trace.take(&input);
+        self.note_state_input(node, clock, &input);
+        self.twins.note(node, &input);
+        self.replay(node, |replay| replay.handle(clock, &input));
+        self.nodes[node].read_fault.iter().for_each(|fault| fault.wrap(&mut input));
+        self.step_state(node, |factory, state| factory.handle_state(state, clock, input));
+    }
+
+    /// Calls the state of a member that is up. A read of its store may fail meanwhile.
+    fn step_state<T>(
+        &mut self,
+        node: usize,
+        step: impl FnOnce(&F, &mut F::State) -> T,
+    ) -> Option<T> {
+        let Some(fault) = self.due_read_fault(node) else {
+            return Some(step(&self.factory, &mut self.nodes[node].machines.as_mut()?.state));
+        };
+        let state = &mut self.nodes[node].machines.as_mut()?.state;
+        Some(fault.during(|| step(&self.factory, state)))
+    }
+
+    fn feed_timeout(&mut self, node: usize, part: Part, local: Time) {
+        self.nodes[node].turns[part as usize].first_clock.get_or_insert(local);
+        let Some(machines) = &mut self.nodes[node].machines else { return };
+        self.trace.take(&u8::MAX);
+        match part {
+            Part::Replica => machines.replica.handle_timeout(local),
+            Part::State => {
+                machines.replay.iter_mut().for_each(|replay| replay.handle_timeout(local));
+                self.step_state(node, |_, state| state.handle_timeout(local));
+            }
+        }
+    }
+
+    fn note_state_input(&mut self, node: usize, clock: Time, input: &StateInput) {
+        let member = self.nodes[node].id();
+        self.tell_shell(&ShellObservation::Fed { member, clock, input });
+        match input {
+            StateInput::Request { token, request, .. } => {
+                self.nodes[node].proposals.note(CallId(token.get()), request.clone());
+            }
+            StateInput::FromReplica(ToState::Role(role)) => {
+                self.tell_shell(&ShellObservation::LeaderKnown { member, leader: role.leader });
+            }
+            StateInput::FromReplica(ToState::Followers(followers)) => {
+                self.tell_shell(&ShellObservation::FollowersKnown { member, followers });
+            }
+            StateInput::EtcdMembers { members } => {
+                let has_etcd_members = !members.is_empty();
+                self.tell_shell(&ShellObservation::EtcdKnown { member, has_etcd_members });
+            }
+            // The entries that the state has applied since the damage are lost, too.
+            StateInput::Damaged { .. } => self.nodes[node].applied = (LogIndex(0), 0),
+            _ => {}
+        }
+    }
+
+    /// Does something with the replay of a member's recording, if it has one.
+    fn replay(&mut self, node: usize, work: impl FnOnce(&mut Replay<F>) -> Result<(), String>) {
+        let machines = self.nodes[node].machines.as_mut();
+        if let Some(Err(what)) = machines.and_then(|it| it.replay.as_mut()).map(work) {
+            let what = format!("the recording of member {}: {what}", self.nodes[node].id());
+            self.object(Verdict::Correctness, "recording", what);
+        }
+    }
+
+    fn drain_replica(&mut self, node: usize) {
+        while let Some(machines) = &mut self.nodes[node].machines
+            && let Some(output) = machines.replica.poll_output()
+        {
+            self.trace.take(&output);
+            self.note(Some(node), || output.describe());
+            let is_optional = matches!(output, ReplicaOutput::Note(_));
+            if !self.goes_on(node, Part::Replica, is_optional) {
+                return;
+            }
+            self.execute_replica(node, output);
+        }
+        self.tell_conf_state(node);
+    }
+
+    fn drain_state(&mut self, node: usize) {
+        while let Some(output) = self.step_state(node, F::poll_state).flatten()
+            && let Some(machines) = &mut self.nodes[node].machines
+        {
+            machines.replay.iter_mut().for_each(|replay| replay.note(&output));
+            self.trace.take(&output);
+            self.note(Some(node), || output.describe());
+            let is_optional = matches!(output, StateOutput::Note(_) | StateOutput::Backup { .. });
+            if !self.goes_on(node, Part::State, is_optional) {
+                return;
+            }
+            self.execute_state(node, output);
+        }
+        self.replay(node, Replay::compare);
+        if self.nodes[node].is_up() {
+            let (member, clock) = (self.nodes[node].id(), self.nodes[node].clock.local(self.now()));
+            self.tell_shell(&ShellObservation::Drained { member, clock });
+        }
+    }
+
+    /// Whether an output is executed: false if the member crashes now, or if its drain has no end.
+    /// A planned crash comes at the same output with and without those that are optional.
+    fn goes_on(&mut self, node: usize, part: Part, is_optional: bool) -> bool {
+        self.steps.count();
+        self.flood.outputs += 1;
+        let planned = self.nodes[node].planned_crash.as_mut().filter(|_| !is_optional);
+        if let Some(rest) = planned.and_then(PlannedCrash::count_output) {
+            self.crash(node, rest, Stop::Crash);
+        }
+        self.nodes[node].is_up() && self.nodes[node].turns[part as usize].spin.count_output()
+    }
+
+    /// Checks the machine, and schedules its next turn and its next timer.
+    fn end_turn(&mut self, node: usize, part: Part) {
+        let (now, member) = (self.queue.now(), &mut self.nodes[node]);
+        let (timer, work) = (member.timer(part), member.catch_up_steps(part));
+        let Some(machines) = &member.machines else { return };
+        let turn = &mut member.turns[part as usize];
+        turn.is_running = false;
+        let how = turn.spin.end_turn(member.clock.local(now), timer, work);
+        let flood = self.flood.check(self.queue.depth, self.plan.machines());
+        if let Some(how) = how.as_deref().or(flood) {
+            return self.object_to_spin(node, part.name(), how);
+        }
+        match part {
+            Part::Replica => self.factory.check_replica(&machines.replica),
+            Part::State => self.factory.check_state(&machines.state),
+        }
+        self.follow_inbox(node, part, None);
+        let Some(timer) = timer else { return };
+        let member = &mut self.nodes[node];
+        let at = member.clock.world(timer.at).max(now + 1);
+        let turn = &mut member.turns[part as usize];
+        if turn.armed == 0 || at < turn.armed {
+            turn.armed = at;
+            self.queue.push(at, Class::Machine, Event::Timer(node, member.boot, part));
+        }
+    }
+}
