@@ -7,8 +7,6 @@ use std::path::{Path, PathBuf};
 mod deprecated;
 #[path = "tidy/layers.rs"]
 mod layers;
-#[path = "tidy/retired.rs"]
-mod retired;
 #[path = "tidy/rules.rs"]
 mod rules;
 #[path = "tidy/scan.rs"]

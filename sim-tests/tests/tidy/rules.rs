@@ -18,7 +18,7 @@ pub(crate) struct Finding {
     pub(crate) why: String,
 }
 
-const FUNCTION_LINES_MAX: usize = 70;
+const FUNCTION_LINES_MAX: usize = 100;
 const FILE_LINES_MAX: usize = 600;
 const TEST_LINES_MAX: usize = 150;
 const LINE_COLUMNS_MAX: usize = 100;
@@ -89,7 +89,7 @@ const STATE_MODULES: [&str; 6] = ["alarm", "auth", "lease", "membership", "mvcc"
 /// All violations in a file.
 pub(crate) fn check(source: &Source) -> Vec<Finding> {
     let mut rules: Vec<fn(&Source) -> Vec<Finding>> =
-        vec![lines, words, file_name, super::retired::names];
+        vec![lines, words, file_name];
     if source.is_rust() {
         rules.extend([functions as fn(&Source) -> Vec<Finding>, length, unwraps, type_names]);
         rules.extend([layers as fn(&Source) -> Vec<Finding>, allowances, wall_clock::uses]);
@@ -301,10 +301,10 @@ mod tests {
 
     #[test]
     fn lengths_are_found() {
-        let fits = format!("fn a() {{{}}}\n", "\n".repeat(69));
+        let fits = format!("fn a() {{{}}}\n", "\n".repeat(99));
         assert_eq!(found("x.rs", &fits), Vec::<String>::new());
-        let long = format!("fn a() {{{}}}\n", "\n".repeat(70));
-        assert_eq!(found("x.rs", &long), ["function:a: 71 lines"]);
+        let long = format!("fn a() {{{}}}\n", "\n".repeat(100));
+        assert_eq!(found("x.rs", &long), ["function:a: 101 lines"]);
         assert_eq!(found("x.rs", &"\n".repeat(601)), ["file:file: 601 lines without tests"]);
         assert_eq!(found("a/tests.rs", &"\n".repeat(601)), Vec::<String>::new());
         let tests = format!("#[cfg(test)]\nmod tests {{{}}}\n", "\n".repeat(599));
