@@ -10,9 +10,18 @@
 //!                `------ observers ---'            oracles check; a trace hash identifies the run
 //! ```
 //!
-//! Reading order: [`plan`], `node`, `driver`, `member_loop`, `order`, `lifecycle`, `outputs`, `faults`,
-//! `losses`, `mistakes`, `machines`, `limits`, `kept`, `remedies`, `client`, `actors`,
-//! `operator`, `membership`, `join`, `liveness_phase`, `rest`, [`run`](mod@run).
+//! Each folder is one subsystem. They are best read in this order:
+//!
+//! | Folder | Content |
+//! |---|---|
+//! | `plan/` | everything that a seed decides before the run |
+//! | `engine/` | the event queue and its loop |
+//! | `members/`, `links/`, `storage/` | hosts with their members, the network, and the disks |
+//! | `client/` | the clients and their calls |
+//! | `faults/` | what goes wrong |
+//! | `operations/`, `join/`, `backup/` | the operator, clusters with `--join`, and the backup |
+//! | `observations/`, `checks/` | what oracles see, and the checks that run inside the world |
+//! | `recording/`, `toy/` | replays of real members, and stand-ins for tests of the simulator |
 //!
 //! Invariants:
 //! - the same plan gives the same trace: random numbers are drawn by key, and the queue defines the

@@ -61,7 +61,7 @@ const CORE_DEPENDENCIES: [&str; 11] = [
     "xxhash-rust",
 ];
 
-const VOCABULARY: [&str; 19] = [
+const SHARED_TYPES: [&str; 19] = [
     "member",
     "config",
     "renamed",
@@ -83,19 +83,18 @@ const VOCABULARY: [&str; 19] = [
     "time",
 ];
 
-/// Modules of `core` that may import only the vocabulary, `schema` and themselves.
+/// Modules of `core` that may import only the shared types, `schema` and themselves.
 const STATE_MODULES: [&str; 6] = ["alarm", "auth", "lease", "membership", "mvcc", "watch"];
 
 /// All violations in a file.
 pub(crate) fn check(source: &Source) -> Vec<Finding> {
-    let mut rules: Vec<fn(&Source) -> Vec<Finding>> =
-        vec![lines, words, file_name];
+    let mut rules: Vec<fn(&Source) -> Vec<Finding>> = vec![lines, words, file_name];
     if source.is_rust() {
         rules.extend([functions as fn(&Source) -> Vec<Finding>, length, unwraps, type_names]);
         rules.extend([layers as fn(&Source) -> Vec<Finding>, allowances, wall_clock::uses]);
     }
     if source.is_rust() && source.path.starts_with("core/src/") {
-        rules.extend([no_std as fn(&Source) -> Vec<Finding>, rooms]);
+        rules.extend([no_std as fn(&Source) -> Vec<Finding>, core_imports]);
     }
     if source.path == "core/Cargo.toml" {
         rules.push(dependencies);
@@ -229,21 +228,21 @@ fn dependencies(source: &Source) -> Vec<Finding> {
 }
 
 /// The module of `core` to which a file belongs.
-fn room_of(path: &str) -> &str {
+fn module_of(path: &str) -> &str {
     let inside = path.strip_prefix("core/src/").unwrap_or(path);
     let first = inside.split('/').next().unwrap_or(inside);
     first.strip_suffix(".rs").unwrap_or(first)
 }
 
-fn rooms(source: &Source) -> Vec<Finding> {
-    let room = room_of(&source.path);
+fn core_imports(source: &Source) -> Vec<Finding> {
+    let module = module_of(&source.path);
     let may = |other: &str| {
-        other == room
-            || VOCABULARY.contains(&other)
-            || STATE_MODULES.contains(&room) && other == "schema"
+        other == module
+            || SHARED_TYPES.contains(&other)
+            || STATE_MODULES.contains(&module) && other == "schema"
             || other.starts_with(|it: char| it.is_ascii_uppercase())
     };
-    if room != "raft" && room != "schema" && !STATE_MODULES.contains(&room) {
+    if module != "raft" && module != "schema" && !STATE_MODULES.contains(&module) {
         return Vec::new();
     }
     imports(source, "super::super::")
@@ -251,7 +250,7 @@ fn rooms(source: &Source) -> Vec<Finding> {
         .filter(|(place, other)| !source.is_test(*place) && !may(other))
         .map(|(place, other)| {
             let line = source.line_of(place);
-            finding("room", source, &other, format!("{room} imports {other} on line {line}"))
+            finding("import", source, &other, format!("{module} imports {other} on line {line}"))
         })
         .collect()
 }
@@ -346,18 +345,18 @@ mod tests {
     fn imports_across_layers_are_found() {
         let lease = |text| found("core/src/lease/lessor.rs", text);
         assert_eq!(lease("use crate::ids::A;\nuse crate::schema::b;"), Vec::<String>::new());
-        assert_eq!(lease("\nuse crate::mvcc::A;"), ["room:mvcc: lease imports mvcc on line 2"]);
+        assert_eq!(lease("\nuse crate::mvcc::A;"), ["import:mvcc: lease imports mvcc on line 2"]);
         assert_eq!(
             lease("use crate::{ids::{A, B}, auth::C};"),
-            ["room:auth: lease imports auth on line 1"]
+            ["import:auth: lease imports auth on line 1"]
         );
         assert_eq!(
             lease("super::super::watch::a()"),
-            ["room:watch: lease imports watch on line 1"]
+            ["import:watch: lease imports watch on line 1"]
         );
         assert_eq!(
             found("core/src/raft/mod.rs", "crate::schema::a()"),
-            ["room:schema: raft imports schema on line 1"]
+            ["import:schema: raft imports schema on line 1"]
         );
         assert_eq!(found("core/src/apply/mod.rs", "use crate::mvcc::A;"), Vec::<String>::new());
         assert_eq!(lease("use std::io;"), ["std:1: core knows no std"]);
