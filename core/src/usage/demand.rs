@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::clean_up::Rewrite;
 use super::transaction::Place;
-use super::{PREFIX_BYTES_MAX, Touches, cut};
+use super::{KeyAccesses, PREFIX_BYTES_MAX, cut};
 use crate::auth::{AuthInfo, Use};
 use crate::input::Request;
 use crate::member::Facts;
@@ -42,7 +42,7 @@ pub enum Access {
 
 /// A key or a range that a call names.
 #[derive(Clone, Debug, Default)]
-pub struct Touch {
+pub struct KeyAccess {
     /// The first key.
     pub key: Bytes,
     /// As in etcd's requests.
@@ -67,7 +67,7 @@ pub struct Touch {
     pub place: Place,
 }
 
-impl Touch {
+impl KeyAccess {
     pub(super) fn read(key: &Bytes, range_end: &Bytes) -> Self {
         Self { key: key.clone(), range_end: range_end.clone(), ..Self::default() }
     }
@@ -160,15 +160,15 @@ pub struct Demand {
     /// Its kind.
     pub kind: Kind,
     /// Its keys.
-    pub touches: Touches,
+    pub key_accesses: KeyAccesses,
     /// The places of a transaction's nested ones; `None` for any other call.
     pub(super) nested: Option<Vec<Place>>,
     pub(super) rewrite: Option<Rewrite>,
 }
 
 impl Demand {
-    fn new(kind: Kind, touch: Touch) -> Self {
-        Self { kind, touches: Touches::One(touch), nested: None, rewrite: None }
+    fn new(kind: Kind, key_access: KeyAccess) -> Self {
+        Self { kind, key_accesses: KeyAccesses::One(key_access), nested: None, rewrite: None }
     }
 
     /// Describes a call that goes through `State`.
@@ -184,12 +184,12 @@ impl Demand {
 
     /// Describes a put.
     pub fn of_put(put: &pb::PutRequest) -> Self {
-        Self::new(Kind::Call, Touch::put(put))
+        Self::new(Kind::Call, KeyAccess::put(put))
     }
 
     /// Describes a deletion.
     pub fn of_delete(delete: &pb::DeleteRangeRequest) -> Self {
-        Self::new(Kind::Exempt, Touch::delete(delete))
+        Self::new(Kind::Exempt, KeyAccess::delete(delete))
     }
 
     /// Describes the grant of a lease.
@@ -199,37 +199,40 @@ impl Demand {
 
     /// Describes a range.
     pub fn of_range(range: &pb::RangeRequest) -> Self {
-        Self::new(Kind::Call, Touch::read(&range.key, &range.range_end))
+        Self::new(Kind::Call, KeyAccess::read(&range.key, &range.range_end))
     }
 
     /// Describes the creation of a watch.
     pub fn of_watch(watch: &pb::WatchCreateRequest) -> Self {
         let kind = if watch.start_revision > 0 { Kind::ResumedWatch } else { Kind::Watch };
-        Self::new(kind, Touch::read(&watch.key, &watch.range_end))
+        Self::new(kind, KeyAccess::read(&watch.key, &watch.range_end))
     }
 
     /// Whether the client's user has the permissions for all its keys.
     pub(super) fn is_permitted(&self, facts: &Facts, client: &Client) -> bool {
         let auth_store = &facts.auth.auth_store;
         let who = AuthInfo { user: client.user.clone(), revision: auth_store.revision() };
-        self.touches.iter().all(|touch| {
-            let may = |way| auth_store.check_keys(&who, &touch.key, &touch.range_end, way).is_ok();
-            match touch.access {
+        self.key_accesses.iter().all(|key_access| {
+            let may = |way| {
+                auth_store.check_keys(&who, &key_access.key, &key_access.range_end, way).is_ok()
+            };
+            match key_access.access {
                 Access::Read => may(Use::Read),
-                _ => may(Use::Write) && (!touch.returns_previous || may(Use::Read)),
+                _ => may(Use::Write) && (!key_access.returns_previous || may(Use::Read)),
             }
         })
     }
 
     /// Whether it should be [sized](Self::size) before it is admitted.
     pub fn needs_sizes(&self, has_limits: bool) -> bool {
-        self.touches.iter().any(|touch| touch.keeps_value) || has_limits && self.rewrite.is_some()
+        self.key_accesses.iter().any(|key_access| key_access.keeps_value)
+            || has_limits && self.rewrite.is_some()
     }
 
     /// Looks up the sizes of the records that its puts keep or rewrite.
     pub fn size(&mut self, kv: &KvView) {
-        for touch in self.touches.iter_mut().filter(|touch| touch.keeps_value) {
-            touch.bytes = record_bytes(kv, &touch.key).unwrap_or(touch.bytes);
+        for key_access in self.key_accesses.iter_mut().filter(|key_access| key_access.keeps_value) {
+            key_access.bytes = record_bytes(kv, &key_access.key).unwrap_or(key_access.bytes);
         }
         if let Some(rewrite) = &mut self.rewrite {
             rewrite.bytes_before = record_bytes(kv, &rewrite.key);
@@ -237,8 +240,8 @@ impl Demand {
     }
 
     /// Its puts below a prefix, without those that are known not to have run.
-    pub(super) fn puts_below(&self, prefix: &[u8]) -> impl Iterator<Item = &Touch> {
-        let puts = self.touches.iter().filter(|it| it.access == Access::Put && !it.is_skipped);
+    pub(super) fn puts_below(&self, prefix: &[u8]) -> impl Iterator<Item = &KeyAccess> {
+        let puts = self.key_accesses.iter().filter(|it| it.access == Access::Put && !it.is_skipped);
         puts.filter(|it| it.key.starts_with(prefix))
     }
 

@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 use quorate_proto::usage::{Limit, LimitStatus};
 
 use super::meter::Meter;
-use super::{Client, Decision, Demand, Ending, Kind, Ticket, Touch};
+use super::{Client, Decision, Demand, Ending, KeyAccess, Kind, Ticket};
 use crate::ids::LeaseId;
 use crate::member::Facts;
 use crate::time::{Duration, Time};
@@ -36,7 +36,7 @@ pub struct Limiter {
     meters: Vec<Meter>,
     /// The last number of a meter or a ticket.
     number: u64,
-    watches: BTreeMap<u64, (Client, Vec<Touch>)>,
+    watches: BTreeMap<u64, (Client, Vec<KeyAccess>)>,
     leases: BTreeMap<LeaseId, Client>,
 }
 
@@ -79,10 +79,11 @@ impl Limiter {
             ticket.number = self.number;
         }
         let is_permitted = demand.is_permitted(facts, &ticket.client);
-        let touches = if is_permitted { &demand.touches[..] } else { &[] };
+        let key_accesses = if is_permitted { &demand.key_accesses[..] } else { &[] };
         let rates = self.meters.iter().filter(|meter| meter.has_rate()).count();
         let meters = self.meters.iter_mut();
-        let mut meters: Vec<_> = meters.filter(|it| it.concerns(&ticket.client, touches)).collect();
+        let mut meters: Vec<_> =
+            meters.filter(|it| it.concerns(&ticket.client, key_accesses)).collect();
         let queue_bytes_max = WAITING_BYTES_MAX / rates.max(1);
         if let Some(decision) = hold_back(now, facts, &mut meters, ticket, demand, queue_bytes_max)
         {
@@ -102,8 +103,8 @@ impl Limiter {
             meter.watches += u64::from(demand.kind.is_watch());
         }
         if demand.kind.is_watch() {
-            let touches = touches.iter().map(Touch::shortened).collect();
-            self.watches.insert(ticket.number, (ticket.client.clone(), touches));
+            let key_accesses = key_accesses.iter().map(KeyAccess::shortened).collect();
+            self.watches.insert(ticket.number, (ticket.client.clone(), key_accesses));
         }
         Decision::Admit { reported }
     }
@@ -133,8 +134,8 @@ impl Limiter {
     pub fn finish(&mut self, now: Time, mut ticket: Ticket, ending: Ending<'_>) {
         self.leave_queue(&mut ticket);
         self.settle(now, &mut ticket, ending);
-        if let Some((client, touches)) = self.watches.remove(&ticket.number) {
-            let meters = self.meters.iter_mut().filter(|it| it.concerns(&client, &touches));
+        if let Some((client, key_accesses)) = self.watches.remove(&ticket.number) {
+            let meters = self.meters.iter_mut().filter(|it| it.concerns(&client, &key_accesses));
             meters.for_each(|meter| meter.watches -= 1);
         }
         let Ending::Granted(lease) = ending else { return };

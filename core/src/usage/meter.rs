@@ -11,7 +11,7 @@ use super::clean_up::CleanUp;
 use super::network::Network;
 use super::queue::{Queue, Turn};
 use super::rate::Rate;
-use super::{Client, Demand, Ending, Kind, Refused, Ticket, Touch};
+use super::{Client, Demand, Ending, KeyAccess, Kind, Refused, Ticket};
 use crate::ids::LeaseId;
 use crate::member::Facts;
 use crate::time::{Duration, Time};
@@ -93,13 +93,15 @@ impl Meter {
         self.calls.is_some() || self.bytes.is_some()
     }
 
-    /// `touches` are empty for a call that its user may not make, so that no prefix pays for it.
-    pub(super) fn concerns(&self, client: &Client, touches: &[Touch]) -> bool {
+    /// `key_accesses` are empty for a call that its user may not make, so that no prefix pays for it.
+    pub(super) fn concerns(&self, client: &Client, key_accesses: &[KeyAccess]) -> bool {
         let Limit { user, address, prefix, .. } = &self.limit;
         let is_inside = self.network.zip(client.address).is_some_and(|(net, it)| net.contains(it));
         user.as_ref().is_none_or(|user| **user == *client.user)
             && (address.is_none() || is_inside)
-            && prefix.as_ref().is_none_or(|prefix| touches.iter().any(|it| it.is_inside(prefix)))
+            && prefix
+                .as_ref()
+                .is_none_or(|prefix| key_accesses.iter().any(|it| it.is_inside(prefix)))
     }
 
     /// Returns the bound that a call would exceed, if it is one for which waiting does not help.
@@ -238,7 +240,9 @@ impl Meter {
     /// Counts a response, or a piece of it. A prefix pays only for its own part of a transaction.
     pub(super) fn charge(&mut self, now: Time, share: &mut Share, demand: &Demand, bytes: u64) {
         let bytes = match self.limit.prefix.as_ref().filter(|_| demand.nested.is_some()) {
-            Some(prefix) => own_touches(demand, prefix).map(|touch| touch.read_bytes).sum(),
+            Some(prefix) => {
+                own_key_accesses(demand, prefix).map(|key_access| key_access.read_bytes).sum()
+            }
             None => bytes,
         };
         share.read_bytes += bytes;
@@ -254,7 +258,7 @@ impl Meter {
         let (calls, put_bytes, leases) = match (&self.limit.prefix, ending) {
             (Some(_), Ending::Failed) => (0, 0, BTreeSet::new()),
             (Some(prefix), Ending::Done(demand)) => {
-                let has_run = own_touches(demand, prefix).next().is_some();
+                let has_run = own_key_accesses(demand, prefix).next().is_some();
                 (u64::from(has_run), demand.put_bytes(prefix), self.leases_of(demand))
             }
             // A user or an address pays for all that it sends.
@@ -314,6 +318,12 @@ impl Meter {
 }
 
 /// The comparisons and operations inside a prefix that have run.
-fn own_touches<'a>(demand: &'a Demand, prefix: &'a [u8]) -> impl Iterator<Item = &'a Touch> {
-    demand.touches.iter().filter(|touch| !touch.is_skipped && touch.is_inside(prefix))
+fn own_key_accesses<'a>(
+    demand: &'a Demand,
+    prefix: &'a [u8],
+) -> impl Iterator<Item = &'a KeyAccess> {
+    demand
+        .key_accesses
+        .iter()
+        .filter(|key_access| !key_access.is_skipped && key_access.is_inside(prefix))
 }

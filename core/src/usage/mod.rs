@@ -13,6 +13,7 @@
 mod change;
 mod clean_up;
 mod demand;
+mod key_accesses;
 mod limiter;
 mod meter;
 mod network;
@@ -24,15 +25,14 @@ mod report;
 #[cfg(test)]
 mod tests;
 mod ticket;
-mod touches;
 mod transaction;
 
-pub use demand::{Access, Client, Demand, Kind, Touch};
+pub use demand::{Access, Client, Demand, KeyAccess, Kind};
+pub use key_accesses::KeyAccesses;
 pub use limiter::{Held, Limiter};
 pub use prefix_uses::PrefixUses;
 pub use report::{ROWS_MAX, prefixes, share};
 pub use ticket::{Decision, Ending, Refused, Ticket};
-pub use touches::Touches;
 pub use transaction::Part;
 
 /// The longest prefix that is limited, or whose use is counted apart.

@@ -19,7 +19,7 @@ const SERVING_MAX: Duration = Duration::from_secs(1);
 const WAIT_OF_RESUMED_WATCH: Duration = Duration::from_millis(100);
 /// Estimates of the memory of a waiting call besides its message, and of each key in it.
 const CALL_BYTES: usize = 8 << 10;
-const TOUCH_BYTES: usize = 512;
+const KEY_ACCESS_BYTES: usize = 512;
 
 /// A call from its arrival to its end, or a watch as long as it is open.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl Ticket {
             client,
             kind: demand.kind,
             waits_until: now + wait_max,
-            bytes: message_bytes + CALL_BYTES + TOUCH_BYTES * demand.touches.len(),
+            bytes: message_bytes + CALL_BYTES + KEY_ACCESS_BYTES * demand.key_accesses.len(),
             waits_at: None,
             turns: Vec::new(),
             shares: Vec::new(),

@@ -8,9 +8,9 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Operation;
 use quorate_proto::etcdserverpb::response_op::Response as Answer;
 
-use super::Touches;
+use super::KeyAccesses;
 use super::clean_up::Rewrite;
-use super::{Access, Demand, Kind, Touch};
+use super::{Access, Demand, KeyAccess, Kind};
 
 /// The place of a comparison, an operation or a nested transaction.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,16 +51,18 @@ impl Demand {
     /// Describes a transaction. One that deletes, and otherwise only reads single keys, is a
     /// deletion: Kubernetes and elections delete in that way.
     pub fn of_txn(txn: &pb::TxnRequest) -> Self {
-        let (mut touches, mut nested) = (Vec::new(), Vec::new());
-        collect(txn, None, &mut touches, &mut nested);
-        let deletes = |touch: &Touch| touch.access == Access::Delete;
-        let reads_one = |touch: &Touch| touch.access == Access::Read && touch.range_end.is_empty();
-        let is_deletion =
-            touches.iter().any(deletes) && touches.iter().all(|it| deletes(it) || reads_one(it));
+        let (mut key_accesses, mut nested) = (Vec::new(), Vec::new());
+        collect(txn, None, &mut key_accesses, &mut nested);
+        let deletes = |key_access: &KeyAccess| key_access.access == Access::Delete;
+        let reads_one = |key_access: &KeyAccess| {
+            key_access.access == Access::Read && key_access.range_end.is_empty()
+        };
+        let is_deletion = key_accesses.iter().any(deletes)
+            && key_accesses.iter().all(|it| deletes(it) || reads_one(it));
         let kind = if is_deletion { Kind::Exempt } else { Kind::Call };
         Self {
             kind,
-            touches: Touches::Any(touches),
+            key_accesses: KeyAccesses::Any(key_accesses),
             nested: Some(nested),
             rewrite: Rewrite::of(txn),
         }
@@ -83,10 +85,11 @@ impl Demand {
             let part = answer_of(&answers, place.txn).and_then(|answer| place.part_in(answer));
             answers.push(part.map(|part| (part.succeeded, &part.parts[..])));
         }
-        for touch in self.touches.iter_mut() {
-            let (place, answer) = (touch.place, answer_of(&answers, touch.place.txn));
-            touch.is_skipped = !answer.is_some_and(|(succeeded, _)| place.runs(succeeded));
-            touch.read_bytes = answer.and_then(|it| place.part_in(it)).map_or(0, |it| it.bytes);
+        for key_access in self.key_accesses.iter_mut() {
+            let (place, answer) = (key_access.place, answer_of(&answers, key_access.place.txn));
+            key_access.is_skipped = !answer.is_some_and(|(succeeded, _)| place.runs(succeeded));
+            key_access.read_bytes =
+                answer.and_then(|it| place.part_in(it)).map_or(0, |it| it.bytes);
         }
     }
 }
@@ -105,29 +108,35 @@ impl Place {
 fn collect(
     request: &pb::TxnRequest,
     outer: Option<bool>,
-    touches: &mut Vec<Touch>,
+    key_accesses: &mut Vec<KeyAccess>,
     nested: &mut Vec<Place>,
 ) {
     let txn = nested.len() as u32;
     let place = Place { txn, ..Place::default() };
-    let compared = request.compare.iter().map(|it| Touch::read(&it.key, &it.range_end));
-    touches.extend(compared.map(|touch| Touch { branch: outer, place, ..touch }));
+    let compared = request.compare.iter().map(|it| KeyAccess::read(&it.key, &it.range_end));
+    key_accesses.extend(compared.map(|key_access| KeyAccess {
+        branch: outer,
+        place,
+        ..key_access
+    }));
     for (operations, is_success) in [(&request.success, true), (&request.failure, false)] {
         let branch = outer.or(Some(is_success));
         for (number, operation) in (0..).zip(operations) {
             let place = Place { txn, is_success: Some(is_success), number };
-            let touch = match &operation.request {
-                Some(Operation::RequestRange(range)) => Touch::read(&range.key, &range.range_end),
-                Some(Operation::RequestPut(put)) => Touch::put(put),
-                Some(Operation::RequestDeleteRange(delete)) => Touch::delete(delete),
+            let key_access = match &operation.request {
+                Some(Operation::RequestRange(range)) => {
+                    KeyAccess::read(&range.key, &range.range_end)
+                }
+                Some(Operation::RequestPut(put)) => KeyAccess::put(put),
+                Some(Operation::RequestDeleteRange(delete)) => KeyAccess::delete(delete),
                 Some(Operation::RequestTxn(inner)) => {
                     nested.push(place);
-                    collect(inner, branch, touches, nested);
+                    collect(inner, branch, key_accesses, nested);
                     continue;
                 }
                 None => continue,
             };
-            touches.push(Touch { branch, place, ..touch });
+            key_accesses.push(KeyAccess { branch, place, ..key_access });
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use quorate_core::usage::{Access, Client, PrefixUses, Touch};
+use quorate_core::usage::{Access, Client, KeyAccess, PrefixUses};
 use quorate_proto::usage::{self as pb, ClientsResponse, Load, PrefixUse};
 use rustc_hash::FxHashMap;
 use xxhash_rust::xxh3::xxh3_64;
@@ -25,9 +25,9 @@ const SMALL_BYTES_MAX: u64 = 16 << 10;
 /// The things that one call, or one message of a stream, has done.
 #[derive(Default)]
 pub(crate) struct CallFigures<'a> {
-    /// Its written bytes are taken from the touches.
+    /// Its written bytes are taken from the key accesses.
     pub(crate) load: Load,
-    pub(crate) touches: &'a [Touch],
+    pub(crate) key_accesses: &'a [KeyAccess],
     /// Whether the writes were made, except those that a transaction has skipped.
     pub(crate) is_done: bool,
     pub(crate) refusal: &'a str,
@@ -59,9 +59,10 @@ impl Account {
 
 impl Period {
     pub(super) fn count(&mut self, origin: &Origin, call: &CallFigures<'_>) {
-        let (mut load, mut main) = (call.load, call.touches.last());
-        let is_made = |it: &&Touch| call.is_done && !it.is_skipped;
-        for write in call.touches.iter().filter(|it| it.access != Access::Read).filter(is_made) {
+        let (mut load, mut main) = (call.load, call.key_accesses.last());
+        let is_made = |it: &&KeyAccess| call.is_done && !it.is_skipped;
+        for write in call.key_accesses.iter().filter(|it| it.access != Access::Read).filter(is_made)
+        {
             self.writes.add(write.prefix(), 1, write.bytes);
             load.written_bytes += write.bytes;
             main = Some(write);
@@ -73,7 +74,7 @@ impl Period {
         let weight = if calls <= SAMPLE || bytes > SMALL_BYTES_MAX { 1 } else { SAMPLE };
         // A hash, because a client may repeat its calls in a cycle.
         let is_sampled = weight == 1 || xxh3_64(&calls.to_le_bytes()).is_multiple_of(SAMPLE);
-        if let Some(prefix) = main.filter(|_| is_sampled).map(Touch::prefix) {
+        if let Some(prefix) = main.filter(|_| is_sampled).map(KeyAccess::prefix) {
             let prefix = prefix.get(..CLIENT_PREFIX_BYTES_MAX).unwrap_or(prefix);
             account.prefixes.add(prefix, weight, weight * bytes);
         }

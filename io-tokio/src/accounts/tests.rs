@@ -1,14 +1,15 @@
 use std::net::Ipv4Addr;
 
-use quorate_core::usage::{Access, Touch};
+use quorate_core::usage::{Access, KeyAccess};
 
 use super::*;
 
 fn put(accounts: &Accounts, (host, port): (u32, u16), key: String) {
     let address = Some((Ipv4Addr::from_bits(host), port).into());
-    let touches = &[Touch { key: key.into(), access: Access::Put, bytes: 10, ..Touch::default() }];
+    let key_accesses =
+        &[KeyAccess { key: key.into(), access: Access::Put, bytes: 10, ..KeyAccess::default() }];
     let load = Load { calls: 1, ..Load::default() };
-    let call = CallFigures { load, touches, is_done: true, refusal: "" };
+    let call = CallFigures { load, key_accesses, is_done: true, refusal: "" };
     accounts.count(&Origin { address, ..Origin::default() }, &call);
 }
 

@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorate_core::ids::MemberId;
-use quorate_core::usage::{Access, Touch};
+use quorate_core::usage::{Access, KeyAccess};
 use quorate_proto::etcdserverpb as pb;
 use serde::Serialize;
 use tonic::{Request, Status};
@@ -39,7 +39,7 @@ struct Pending {
     log: Arc<AuditLog>,
     line: Line,
     /// Those below the chosen prefixes.
-    touches: Vec<Touch>,
+    key_accesses: Vec<KeyAccess>,
     /// Whether the call is administration, which a flood of other calls must not hide.
     is_change: bool,
 }
@@ -82,21 +82,21 @@ impl ServiceContext {
         &self,
         origin: &Origin,
         call: &'static str,
-        touches: &[Touch],
+        key_accesses: &[KeyAccess],
     ) -> Option<Audited> {
         let log = self.core.audit_log()?;
-        let is_chosen = |touch: &&Touch| {
-            let prefixes = match touch.access {
+        let is_chosen = |key_access: &&KeyAccess| {
+            let prefixes = match key_access.access {
                 Access::Read => &log.settings.read_prefixes,
                 Access::Put | Access::Delete => &log.settings.write_prefixes,
             };
-            prefixes.iter().any(|prefix| touch.overlaps(prefix))
+            prefixes.iter().any(|prefix| key_access.overlaps(prefix))
         };
-        let touches: Vec<Touch> = touches.iter().filter(is_chosen).cloned().collect();
-        if touches.is_empty() {
+        let key_accesses: Vec<KeyAccess> = key_accesses.iter().filter(is_chosen).cloned().collect();
+        if key_accesses.is_empty() {
             return None;
         }
-        Some(Audited(Box::new(Pending { touches, ..Pending::new(log, origin, call, "") })))
+        Some(Audited(Box::new(Pending { key_accesses, ..Pending::new(log, origin, call, "") })))
     }
 
     /// Begins the line of an administrator's change.
@@ -159,7 +159,7 @@ impl Pending {
     fn new(log: &Arc<AuditLog>, origin: &Origin, call: &'static str, detail: &str) -> Self {
         let (user, detail) = (escape(origin.user.as_bytes()), escape(detail.as_bytes()));
         let line = Line { user, address: origin.address, call, detail, ..Line::default() };
-        Self { log: Arc::clone(log), line, touches: Vec::new(), is_change: false }
+        Self { log: Arc::clone(log), line, key_accesses: Vec::new(), is_change: false }
     }
 }
 
@@ -183,22 +183,23 @@ impl Audited {
 
 impl Drop for Audited {
     fn drop(&mut self) {
-        let Pending { log, line, touches, is_change } = &mut *self.0;
+        let Pending { log, line, key_accesses, is_change } = &mut *self.0;
         if let Some(taken) = line.succeeded {
-            touches.retain(|touch| touch.branch.is_none_or(|branch| branch == taken));
-            if touches.is_empty() {
+            key_accesses
+                .retain(|key_access| key_access.branch.is_none_or(|branch| branch == taken));
+            if key_accesses.is_empty() {
                 return;
             }
         }
         // Comparisons come first in a transaction, and must not take the room of its writes.
-        touches.sort_by_key(|touch| matches!(touch.access, Access::Read));
-        for touch in touches {
-            let access = match touch.access {
+        key_accesses.sort_by_key(|key_access| matches!(key_access.access, Access::Read));
+        for key_access in key_accesses {
+            let access = match key_access.access {
                 Access::Read => "read",
                 Access::Put => "put",
                 Access::Delete => "delete",
             };
-            line.keys.push(access, &touch.key, &touch.range_end);
+            line.keys.push(access, &key_access.key, &key_access.range_end);
         }
         log.push(line, *is_change && line.result == Outcome::Ok);
     }

@@ -168,7 +168,7 @@ impl ServiceContext {
         visit: &mut Visit,
         decision: Decision,
     ) -> Result<(), TurnedDown> {
-        visit.audited = self.audit_keys(&visit.origin, visit.call, &visit.demand.touches);
+        visit.audited = self.audit_keys(&visit.origin, visit.call, &visit.demand.key_accesses);
         let Some(admission) = &mut visit.admission else { return Ok(()) };
         let passed = self.wait_for_admission(admission, &visit.demand, decision).await;
         if let Some(error) = passed.inspect_err(|it| visit.fail(&it.status))? {
@@ -301,10 +301,10 @@ impl Drop for Visit {
         self.learn_user();
         self.finish_admission();
         let Self { call, load, is_done, ref origin, .. } = *self;
-        let (accounts, touches) = (self.core.accounts(), &self.demand.touches[..]);
+        let (accounts, key_accesses) = (self.core.accounts(), &self.demand.key_accesses[..]);
         let refusal = self.refusal.as_deref().map_or("", Status::message);
-        accounts.count(origin, &CallFigures { load, touches, is_done, refusal });
-        let key = touches.first().map_or(&[][..], |touch| &touch.key);
+        accounts.count(origin, &CallFigures { load, key_accesses, is_done, refusal });
+        let key = key_accesses.first().map_or(&[][..], |key_access| &key_access.key);
         match &self.refusal {
             Some(_) if load.failed_logins > 0 => accounts.log.failed_login(origin),
             Some(status) => accounts.log.refusal(origin, call, key, status),

@@ -149,8 +149,9 @@ impl<F: Factory, O: Observer> World<F, O> {
                 refused_by = Some(&*refused.limit);
             }
         }
-        let kept = demand.touches.iter().filter(|touch| touch.keeps_value);
-        let kept_bytes = &Vec::from_iter(kept.map(|touch| (touch.key.clone(), touch.bytes)));
+        let kept = demand.key_accesses.iter().filter(|key_access| key_access.keeps_value);
+        let kept_bytes =
+            &Vec::from_iter(kept.map(|key_access| (key_access.key.clone(), key_access.bytes)));
         let address = address_of(client);
         let seen = Admission {
             facts,

@@ -1,0 +1,42 @@
+//! The keys of one call. Most calls name only one, and need no allocation for it.
+
+use alloc::vec::Vec;
+use core::ops::{Deref, DerefMut};
+use core::slice;
+
+use super::KeyAccess;
+
+/// A list of key accesses.
+#[derive(Clone, Debug)]
+pub enum KeyAccesses {
+    /// That of a plain call.
+    One(KeyAccess),
+    /// Those of a transaction, or none.
+    Any(Vec<KeyAccess>),
+}
+
+impl Default for KeyAccesses {
+    fn default() -> Self {
+        Self::Any(Vec::new())
+    }
+}
+
+impl Deref for KeyAccesses {
+    type Target = [KeyAccess];
+
+    fn deref(&self) -> &[KeyAccess] {
+        match self {
+            Self::One(key_access) => slice::from_ref(key_access),
+            Self::Any(key_accesses) => key_accesses,
+        }
+    }
+}
+
+impl DerefMut for KeyAccesses {
+    fn deref_mut(&mut self) -> &mut [KeyAccess] {
+        match self {
+            Self::One(key_access) => slice::from_mut(key_access),
+            Self::Any(key_accesses) => key_accesses,
+        }
+    }
+}
