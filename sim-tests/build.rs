@@ -10,7 +10,9 @@ use file::BugFile;
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=planted");
-    let (mut bugs, mut former_names, mut out_of_reach) = (String::new(), Vec::new(), Vec::new());
+    let mut bugs = String::new();
+    let mut former_names = Vec::new();
+    let mut out_of_reach = Vec::new();
     for bug in BugFile::read_all(Path::new("planted"))? {
         let place = format!("{} {}", bug.paths().join(", "), bug.mistake);
         let BugFile { name, origin, consequence, oracle, former_name, not_found, .. } = bug;

@@ -32,9 +32,11 @@ fn index(criterion: &mut Criterion) {
     let mut index = Index::new();
     (0..KEYS).for_each(|number| put(&mut index, &key(number), 2 + number as i64));
     let keys: Vec<_> = (0..65_536).map(|n| key(random(n))).collect();
-    let (mut main, mut n) = (2 + KEYS as i64, 0);
+    let mut main = 2 + KEYS as i64;
+    let mut n = 0;
     let mut next = || {
-        (main, n) = (main + 1, (n + 1) % keys.len());
+        main = main + 1;
+        n = (n + 1) % keys.len();
         (main, &keys[n])
     };
     criterion.bench_function("index/put, nobody looks on", |bencher| {
@@ -75,7 +77,8 @@ fn index_of_old_keys(criterion: &mut Criterion) {
     for _ in 0..4 {
         (0..OLD_KEYS).for_each(|number| next(&mut index, number));
     }
-    let (mut n, mut view) = (0, index.clone());
+    let mut n = 0;
+    let mut view = index.clone();
     criterion.bench_function("index/put to a key with history, a new view after each", |bencher| {
         bencher.iter(|| {
             n += 1;
@@ -95,7 +98,8 @@ fn kv_store(criterion: &mut Criterion) {
         writer.finish()
     };
     (0..100_000).for_each(|number| drop(write(&mut mvcc, number)));
-    let (mut n, mut view) = (0, mvcc.view());
+    let mut n = 0;
+    let mut view = mvcc.view();
     criterion.bench_function("store/put 256 B, a new view after each", |bencher| {
         bencher.iter(|| {
             n += 1;

@@ -33,13 +33,15 @@ fn append(criterion: &mut Criterion) {
         wal::create(&folder, identity, &wal::Settings::default()).expect("a new log");
         let opened = wal::open(&folder, &SnapshotMetadata::default(), wal::Settings::default());
         let (_, _, mut log) = opened.expect("the log just made");
-        let (mut last, mut appends) = (0, 0);
+        let mut last = 0;
+        let mut appends = 0;
         group.throughput(Throughput::Elements(count));
         group.bench_function(format!("{count} a sync"), |bencher| {
             bencher.iter(|| {
                 let cost = log.append(&[group_after(last, count)]).expect("appended");
                 assert!(!cost.sync_time.is_zero(), "it was synced");
-                (last, appends) = (last + count, appends + 1);
+                last = last + count;
+                appends = appends + 1;
                 if appends % APPENDS_PER_CUT == 0 {
                     let index = LogIndex(last);
                     let metadata =

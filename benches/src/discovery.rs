@@ -71,7 +71,8 @@ async fn cluster(
     let member = |n| start(program, dir, &member_flags(n, clients, peers, ".".as_ref()).join(" "));
     let members = (0..size).map(member).collect::<Outcome<_>>()?;
     let urls: Vec<_> = clients.iter().map(|address| format!("http://{address}")).collect();
-    let (channel, begun) = (Channel::from_shared(urls[0].clone())?.connect_lazy(), Instant::now());
+    let channel = Channel::from_shared(urls[0].clone())?.connect_lazy();
+    let begun = Instant::now();
     while let Err(status) = grant(&channel).await {
         if begun.elapsed() > WAIT_MAX {
             return Err(status);
@@ -111,7 +112,9 @@ async fn fill(channel: &Channel, size: u32, has_leases: bool) -> Outcome<()> {
 fn wait_for(server: SocketAddr, name: &str, code: Rcode) -> Outcome<()> {
     let mut query = MessageBuilder::new_vec().question();
     query.push((name.parse::<Name<Vec<u8>>>()?, Rtype::A))?;
-    let (socket, begun, mut answer) = (UdpSocket::bind("127.0.0.1:0")?, Instant::now(), [0; 512]);
+    let socket = UdpSocket::bind("127.0.0.1:0")?;
+    let begun = Instant::now();
+    let mut answer = [0; 512];
     socket.set_read_timeout(Some(Duration::from_secs(1)))?;
     while begun.elapsed() < WAIT_MAX {
         socket.send_to(query.as_slice(), server)?;
@@ -147,7 +150,8 @@ fn dnsperf(args: &Args, dir: &Path, server: SocketAddr) -> Outcome<f64> {
 }
 
 async fn measure_queries(args: &Args) -> Outcome<()> {
-    let (mut running, mut runs) = (Vec::new(), Vec::new());
+    let mut running = Vec::new();
+    let mut runs = Vec::new();
     for size in SIZES {
         let dir = tempfile::tempdir()?;
         let (members, endpoint, channel) = cluster(&args.etcd, dir.path(), 1).await?;
@@ -190,7 +194,8 @@ async fn measure_changes(args: &Args, size: u32) -> Outcome<()> {
     let (_members, endpoints, channel) = cluster(&args.quorate, dir.path(), 3).await?;
     fill(&channel, size, true).await?;
     let (_discover, server) = discover(args, dir.path(), &endpoints, size)?;
-    let (mut kv, mut leases) = (KvClient::new(channel.clone()), LeaseClient::new(channel.clone()));
+    let mut kv = KvClient::new(channel.clone());
+    let mut leases = LeaseClient::new(channel.clone());
     let mut times = [("put", Vec::new()), ("delete", Vec::new()), ("revoke", Vec::new())];
     for _ in 0..CHANGES {
         let id = grant(&channel).await?;

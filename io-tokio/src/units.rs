@@ -123,9 +123,11 @@ pub fn show_bytes(bytes: u64) -> String {
     if bytes < 10 {
         return format!("{bytes} B");
     }
-    let (mut size, mut unit) = (1_u64, 0);
+    let mut size = 1_u64;
+    let mut unit = 0;
     while bytes / size >= 1_000 {
-        (size, unit) = (size * 1_000, unit + 1);
+        size = size * 1_000;
+        unit = unit + 1;
     }
     // Tenths of the unit, rounded. From 10 units on, only whole units are shown.
     let tenths = (u128::from(bytes) * 10 + u128::from(size) / 2) / u128::from(size);
@@ -137,7 +139,8 @@ pub fn show_bytes(bytes: u64) -> String {
 
 /// Rounds tenths to a whole number, half to even, as Go's `%.0f` does.
 const fn round_half_even(tenths: u128) -> u128 {
-    let (whole, rest) = (tenths / 10, tenths % 10);
+    let whole = tenths / 10;
+    let rest = tenths % 10;
     if rest > 5 || (rest == 5 && whole % 2 == 1) { whole + 1 } else { whole }
 }
 

@@ -63,14 +63,16 @@ mod tests {
 
     #[test]
     fn future_is_polled_at_first_after_each_wake_and_for_another_task() {
-        let (polls, inner_waker) = (Cell::new(0), RefCell::new(Waker::noop().clone()));
+        let polls = Cell::new(0);
+        let inner_waker = RefCell::new(Waker::noop().clone());
         let mut rare = WhenWoken::new(poll_fn(|cx| {
             polls.set(polls.get() + 1);
             inner_waker.replace(cx.waker().clone());
             Poll::<()>::Pending
         }));
         let task = || Arc::new(Alarm { has_rung: false.into(), task: Waker::noop().clone() });
-        let (first, second) = (task(), task());
+        let first = task();
+        let second = task();
         let wakers = [&first, &second].map(|task| Waker::from(Arc::clone(task)));
         let mut polls_after = |task: usize| {
             assert!(Pin::new(&mut rare).poll(&mut Context::from_waker(&wakers[task])).is_pending());

@@ -138,7 +138,8 @@ pub fn check_schedule<S: Scenario>(
     once: bool,
     lines: usize,
 ) -> (Report<S::Oracles>, Option<Failure>) {
-    let (plan, wanted) = (&schedule.plan, Wanted { lines, ..Wanted::default() });
+    let plan = &schedule.plan;
+    let wanted = Wanted { lines, ..Wanted::default() };
     let mut first = schedule.clone().run(S::factory(), S::oracles(plan), wanted);
     if let Some(failure) = first_failure(plan.seed, &mut first) {
         return (first, Some(failure));
@@ -185,10 +186,12 @@ pub fn observe<S: Scenario>(plan: &Plan, lines: usize) -> Account {
 
 /// Runs a schedule once and records its events.
 pub fn observe_schedule<S: Scenario>(schedule: &Schedule, lines: usize) -> Account {
-    let (plan, wanted) = (&schedule.plan, Wanted { lines, ..Wanted::default() });
+    let plan = &schedule.plan;
+    let wanted = Wanted { lines, ..Wanted::default() };
     let observer = (EventLog::of(schedule), S::oracles(plan));
     let mut report = schedule.clone().run(S::factory(), observer, wanted);
-    let (ended_at, failure) = (report.ended_at, first_failure(plan.seed, &mut report));
+    let ended_at = report.ended_at;
+    let failure = first_failure(plan.seed, &mut report);
     Account { lines: report.recording.lines, ended_at, events: report.observer.0, failure }
 }
 

@@ -158,7 +158,9 @@ pub fn mutate(schedule: &Schedule, Moment(at, member): Moment, number: u64) -> S
 
 fn draw_fault(node: u64, rng: &mut Rng) -> Fault {
     let rest = *rng.pick(&[10, 300, 3_000]) * MILLISECOND;
-    let (outputs, way, flag) = (rng.below(8), *rng.pick(Direction::ALL) as u64, rng.below(2));
+    let outputs = rng.below(8);
+    let way = *rng.pick(Direction::ALL) as u64;
+    let flag = rng.below(2);
     let existing = *rng.pick(&[Replacement::SameFlags, Replacement::Existing]) as u64;
     *rng.pick(&[
         Fault::Crash { node, outputs, rest },
@@ -189,7 +191,8 @@ mod tests {
     #[test]
     fn mutation_reaches_the_rare_probe_and_replays_from_its_text() {
         let schedule = Schedule::draw(1, Some(3), Some(8));
-        let (first, mut rarities) = (probes(&schedule), Rarities::default());
+        let first = probes(&schedule);
+        let mut rarities = Rarities::default();
         assert!(rarities.add(&first).is_some());
         assert_eq!(rarities.add(&first), None, "every seed so far has reached these");
         let (probe, moment) = first.reached.iter().max_by_key(|(_, moment)| **moment).unwrap();

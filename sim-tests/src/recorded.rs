@@ -62,7 +62,8 @@ impl Verdict {
     /// Adds the verdict on what follows in the recording. The first failure stays.
     #[must_use]
     pub fn then(self, next: Self) -> Self {
-        let (checked, is_cut) = (self.checked + next.checked, self.is_cut || next.is_cut);
+        let checked = self.checked + next.checked;
+        let is_cut = self.is_cut || next.is_cut;
         Self { checked, is_cut, ..if self.failure.is_some() { self } else { next } }
     }
 }
@@ -124,9 +125,11 @@ impl ReplayObserver for Checker {
         if self.verdict.failure.is_some() {
             return;
         }
-        let (member, unix_ms) = (start.config.member, start.unix_ms);
+        let member = start.config.member;
+        let unix_ms = start.unix_ms;
         self.verdict.excerpt = Excerpt { member, unix_ms, ..Excerpt::default() };
-        (self.entries, self.began) = (0, start.now);
+        self.entries = 0;
+        self.began = start.now;
         self.start = (start.is_exact && self.observations_max > 0).then(|| load(start));
     }
 
@@ -198,7 +201,9 @@ fn add_calls_at_others(History { operations, truth, .. }: &mut History) {
     let first = operations.last().map_or(0, |last| last.id) + 1;
     for (id, entry) in (first..).zip(log.iter_mut().filter(|entry| entry.operation.is_none())) {
         entry.operation = Some(id);
-        let (call, outcome, returned) = (entry.call.clone(), Outcome::Unknown, None);
+        let call = entry.call.clone();
+        let outcome = Outcome::Unknown;
+        let returned = None;
         operations.push(Operation { id, client: 0, member: 0, called: 0, returned, call, outcome });
     }
 }
@@ -234,7 +239,8 @@ mod tests {
 
     /// The key `k` at a revision: created at 900, and put in each one since.
     fn kv(revision: i64) -> KeyValue {
-        let (create_revision, version) = (900, revision - 899);
+        let create_revision = 900;
+        let version = revision - 899;
         KeyValue {
             key: "k".into(),
             create_revision,
@@ -261,9 +267,14 @@ mod tests {
             let request = pb::InternalRaftRequest { id, put: Some(put.clone()), ..<_>::default() };
             Entry { index: LogIndex(id), data: request.encode_to_vec().into(), ..<_>::default() }
         };
-        let (member, client, call, stream) = (MEMBER, CLIENT, CallId(1), StreamId(1));
+        let member = MEMBER;
+        let client = CLIENT;
+        let call = CallId(1);
+        let stream = StreamId(1);
         let operation = observe::Operation::Request(Request::Put(put.clone()));
-        let (id, term, data) = (RequestId(8), Term(1), entry(8).data);
+        let id = RequestId(8);
+        let term = Term(1);
+        let data = entry(8).data;
         let answer = pb::PutResponse { header: header(902), prev_kv: Some(kv(previous)) };
         let outcome = observe::Outcome::Response(Response::Put(answer));
         let ask = pb::WatchCreateRequest { key: "k".into(), start_revision: 900, ..<_>::default() };

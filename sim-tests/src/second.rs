@@ -45,6 +45,7 @@ pub fn try_out(plan: &Plan) -> trial::Report {
 pub fn ask_both(plan: &Plan) -> Opinions {
     let world =
         run(plan.clone(), CoreMembers::factory(), CoreMembers::oracles(plan), Wanted::default());
-    let (violation, world_answered) = (world.violation, world.answered);
+    let violation = world.violation;
+    let world_answered = world.answered;
     Opinions { world: violation, world_answered, trial: try_out(plan) }
 }

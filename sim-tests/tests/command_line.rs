@@ -92,7 +92,8 @@ fn signal_ends_a_run_with_its_report_and_without_success() {
 
 #[test]
 fn examples_for_ci_have_valid_flags_and_get_signals() {
-    let (folder, mut examples) = (folder("examples"), 0);
+    let folder = folder("examples");
+    let mut examples = 0;
     fs::create_dir_all(folder.join("failure")).unwrap();
     for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/ci")).unwrap() {
         let text = fs::read_to_string(file.unwrap().path()).unwrap().replace("\\\n", " ");

@@ -53,7 +53,8 @@ impl Observer for Watch {
                 operation: Operation::Request(Request::Put(_)),
                 ..
             } => {
-                let (call, member) = (*call, *member);
+                let call = *call;
+                let member = *member;
                 self.writes.push(Written { call, member, called: at, served: None });
             }
             Observation::Returned { call, outcome, .. } if is_answer(outcome) => {

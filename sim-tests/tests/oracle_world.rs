@@ -84,7 +84,9 @@ fn watching() -> Vec<Observation> {
 /// All members write the entry, commit it and apply it.
 fn replicate() -> Vec<Observation> {
     let mut seen = Vec::new();
-    let (number, hard_state, snapshot) = (1, None, None);
+    let number = 1;
+    let hard_state = None;
+    let snapshot = None;
     for member in MEMBERS {
         let entries = vec![entry()];
         let snapshot = snapshot.clone();
@@ -100,13 +102,16 @@ fn replicate() -> Vec<Observation> {
 
 /// A client puts a key and reads it, and a watch reports it.
 fn right() -> Vec<Observation> {
-    let (client, member) = (CLIENT, MEMBERS[0]);
+    let client = CLIENT;
+    let member = MEMBERS[0];
     let mut seen: Vec<Observation> = MEMBERS.iter().map(|it| started(*it)).collect();
     seen.extend(MEMBERS.iter().map(|it| role(*it)));
     seen.extend(watching());
     let operation = Operation::Request(Request::Put(put()));
     seen.push(Observation::Called { client, call: CallId(0), member, operation });
-    let (id, call, data) = (REQUEST, Some(CallId(0)), envelope());
+    let id = REQUEST;
+    let call = Some(CallId(0));
+    let data = envelope();
     seen.push(Observation::Proposed { member, id, term: entry().term, call, data });
     seen.extend(replicate());
     let reply = Response::Put(pb::PutResponse { header: header(2), prev_kv: None });

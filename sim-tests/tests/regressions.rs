@@ -93,7 +93,7 @@ fn saved_schedules_pass() {
     let unneeded = needed_by_none(runs.try_iter());
     assert!(
         unneeded.is_empty(),
-        "no saved schedule needs these lines of io-sim/src/world/checks/twin/meant.rs: {unneeded:?}. \
+        "no saved schedule needs these lines of world/checks/twin/meant.rs: {unneeded:?}. \
          Remove them. If a seed fails then, save it with `quorate-sim shrink` and restore its line"
     );
 }

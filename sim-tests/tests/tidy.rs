@@ -107,7 +107,8 @@ fn tuned_profile_undoes_each_exception_of_the_release_profile() {
         let lines = manifest.lines().skip_while(|line| *line != name).skip(1);
         lines.take_while(|line| !line.starts_with('[')).collect::<Vec<_>>()
     };
-    let (release, tuned) = (table("[profile.release.package]"), table("[profile.tuned.package]"));
+    let release = table("[profile.release.package]");
+    let tuned = table("[profile.tuned.package]");
     let keys: Vec<_> = release.iter().filter_map(|line| line.split_once(" = ")).collect();
     assert!(!keys.is_empty());
     for (key, _) in keys {

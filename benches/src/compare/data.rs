@@ -72,7 +72,8 @@ pub(crate) fn ranges(keys: Keys, length: u64) -> Arc<Lines> {
     let starts = keys.count().saturating_sub(length).max(1);
     Arc::new(move |turn| {
         let number = spread(turn) % starts;
-        let (key, range_end) = (keys.name(number), keys.name(number + length));
+        let key = keys.name(number);
+        let range_end = keys.name(number + length);
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
         (0, Op::Range(request, Some(length as usize)))
     })

@@ -111,7 +111,8 @@ fn compare(args: &Args, is_needed: fn(&Group, Flavour, u8) -> bool) -> Outcome<V
         }
     }
     let bar = progress(runs.len() as u64);
-    let (mut figures, mut failures) = (Vec::new(), Vec::new());
+    let mut figures = Vec::new();
+    let mut failures = Vec::new();
     for (group, program, members, round) in runs {
         let mut run = Run { args, program, members, round, figures: &mut figures, bar: &bar };
         // Earlier figures are kept if a group fails.
@@ -135,7 +136,8 @@ fn compare(args: &Args, is_needed: fn(&Group, Flavour, u8) -> bool) -> Outcome<V
 /// Combines the figures of several runs.
 fn join(args: &Args, files: &[PathBuf]) -> Outcome<()> {
     fs::create_dir_all(args.out_dir())?;
-    let (mut heading, mut figures) = (String::new(), Vec::new());
+    let mut heading = String::new();
+    let mut figures = Vec::new();
     for file in files {
         let in_file = |error: String| format!("{}: {error}", file.display());
         let csv = fs::read_to_string(file).map_err(|error| in_file(error.to_string()))?;
@@ -155,7 +157,8 @@ fn show(args: &Args) -> Outcome<()> {
 
 /// Writes the results after each group: a run takes hours, and may be interrupted.
 fn write_results(args: &Args, heading: &str, figures: &[Figure]) -> Outcome<()> {
-    let (out, lines) = (args.out_dir(), table::summarize(figures));
+    let out = args.out_dir();
+    let lines = table::summarize(figures);
     fs::write(out.join("summary.txt"), table::to_text(&lines, heading))?;
     fs::write(out.join("figures.csv"), table::to_csv(figures))?;
     plot::draw_all(&lines, figures, &out)?;

@@ -58,7 +58,8 @@ pub(crate) fn peak_rss<T: Send>(
     work: impl FnOnce() -> Outcome<T> + Send,
 ) -> Outcome<(T, u64)> {
     std::thread::scope(|scope| {
-        let (mut peak, working) = (cluster.rss_kib()?, scope.spawn(work));
+        let mut peak = cluster.rss_kib()?;
+        let working = scope.spawn(work);
         while !working.is_finished() {
             peak = peak.max(cluster.rss_kib()?);
             std::thread::sleep(SAMPLE_INTERVAL);

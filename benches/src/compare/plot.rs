@@ -133,7 +133,8 @@ fn draw_load(lines: &[Line], members: u8, kind: &str, path: &Path) -> Outcome<bo
     let curves = |metric| -> Vec<Curve> {
         Flavour::value_variants().iter().map(|flavour| curve(*flavour, metric)).collect()
     };
-    let (p50, p99) = (curves(Metric::P50), curves(Metric::P99));
+    let p50 = curves(Metric::P50);
+    let p99 = curves(Metric::P99);
     if p50.iter().all(|(_, points)| points.is_empty()) {
         return Ok(false);
     }

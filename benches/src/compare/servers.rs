@@ -135,7 +135,8 @@ impl Cluster {
         let peers = client_addrs.split_off(members);
         let has_tls = setup == Setup::MutualTls;
         let secure = if has_tls { write_certificates(dir.path())? } else { Secure::default() };
-        let (mut commands, mut disks) = (Vec::new(), Vec::new());
+        let mut commands = Vec::new();
+        let mut disks = Vec::new();
         for (number, (client, tls)) in client_addrs.iter().zip(&tls_addrs).enumerate() {
             if flavour == Flavour::Zookeeper {
                 let ports = |at: usize| [client_addrs[at], peers[at], tls_addrs[at]];
@@ -254,7 +255,8 @@ impl Cluster {
 
     /// Allocated disk space of all members, in bytes.
     pub(crate) fn disk_bytes(&self) -> Outcome<u64> {
-        let (mut bytes, mut folders) = (0, vec![self.dir.path().to_owned()]);
+        let mut bytes = 0;
+        let mut folders = vec![self.dir.path().to_owned()];
         while let Some(folder) = folders.pop() {
             for entry in fs::read_dir(folder)? {
                 let entry = entry?;
@@ -275,7 +277,8 @@ impl Cluster {
     pub(crate) fn written_bytes(&self) -> Outcome<Option<u64>> {
         rustix::fs::sync();
         let device = fs::metadata(self.dir.path())?.dev();
-        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+        let major = rustix::fs::major(device);
+        let minor = rustix::fs::minor(device);
         let path = format!("/sys/dev/block/{major}:{minor}/stat");
         let stat = fs::read_to_string(path);
         Ok(stat.ok().and_then(|stat| parse_written_bytes(&stat)))

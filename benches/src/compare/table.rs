@@ -81,7 +81,8 @@ pub(crate) fn summarize(figures: &[Figure]) -> Vec<Line> {
 /// The table as text.
 pub(crate) fn to_text(lines: &[Line], heading: &str) -> String {
     let mut text = heading.to_owned();
-    let (mut members, mut row) = (0, None);
+    let mut members = 0;
+    let mut row = None;
     for line in lines {
         if line.members != members {
             members = line.members;
@@ -118,7 +119,8 @@ fn push_line(text: &mut String, line: &Line) {
         };
         format!("{:9} {word}", must.describe())
     });
-    let (case, title) = (&line.case, line.metric.title());
+    let case = &line.case;
+    let title = line.metric.title();
     let medians = columns(line.row).map(|it| format!("{:>10}", figure(line.median(it)))).join(" ");
     let [rival, baseline] =
         [line.row.rival(), Flavour::Baseline].map(|it| times(line.ratio_to(it)));
@@ -133,7 +135,8 @@ fn verdict(lines: &[Line]) -> String {
     let met = bounded.iter().filter(|(_, is_met)| *is_met).count();
     let mut text = format!("\n{met} of {} bounds are met\n", bounded.len());
     for (line, _) in bounded.iter().filter(|(_, is_met)| !is_met) {
-        let (row, metric) = (line.row.label(), line.metric.title());
+        let row = line.row.label();
+        let metric = line.metric.title();
         let _ =
             writeln!(text, "missed: {row}, {} member(s), {}: {metric}", line.members, line.case);
     }
@@ -159,10 +162,14 @@ const COLUMNS: &str = "members,row,case,round,server,metric,value";
 pub(crate) fn to_csv(figures: &[Figure]) -> String {
     let mut csv = format!("{COLUMNS}\n");
     for it in figures {
-        let (row, server, metric) = (it.row.label(), it.flavour.name(), it.metric.name());
+        let row = it.row.label();
+        let server = it.flavour.name();
+        let metric = it.metric.name();
         // Names of cases contain commas.
         let case = it.case.replace('"', "");
-        let (members, round, value) = (it.members, it.round, it.value);
+        let members = it.members;
+        let round = it.round;
+        let value = it.value;
         let _ = writeln!(csv, "{members},{row},\"{case}\",{round},{server},{metric},{value:.4}");
     }
     csv
@@ -177,7 +184,9 @@ pub(crate) fn from_csv(csv: &str) -> Result<Vec<Figure>, String> {
 
 fn parse_figure(line: &str) -> Option<Figure> {
     let mut parts = line.splitn(3, '"');
-    let (head, case, tail) = (parts.next()?, parts.next()?, parts.next()?);
+    let head = parts.next()?;
+    let case = parts.next()?;
+    let tail = parts.next()?;
     let (members, row) = head.strip_suffix(',')?.split_once(',')?;
     let mut tail = tail.strip_prefix(',')?.split(',');
     let figure = Figure {
@@ -197,7 +206,8 @@ mod tests {
     use super::*;
 
     fn figure(flavour: Flavour, round: u32, metric: Metric, value: f64) -> Figure {
-        let (row, case) = (Row::PutManyClients, "put/64".to_owned());
+        let row = Row::PutManyClients;
+        let case = "put/64".to_owned();
         Figure { members: 1, round, flavour, row, case, metric, value }
     }
 

@@ -52,7 +52,8 @@ pub(crate) fn member(
 
 /// Whether the member at this port leads; `None` while it does not serve.
 pub(crate) fn leads(address: SocketAddr) -> Option<bool> {
-    let (mut socket, mut status) = (TcpStream::connect(address).ok()?, String::new());
+    let mut socket = TcpStream::connect(address).ok()?;
+    let mut status = String::new();
     socket.set_read_timeout(Some(ANSWER_WITHIN)).ok()?;
     socket.write_all(b"srvr").ok()?;
     socket.read_to_string(&mut status).ok()?;

@@ -133,7 +133,8 @@ fn report(then: &Medians, now: &Medians) -> String {
             _ if drift < 1.0 / DRIFT_SHOWN => "faster",
             _ => "",
         };
-        let (before, after) = (time(*then), time(*median));
+        let before = time(*then);
+        let after = time(*median);
         let _ =
             writeln!(text, "{part:<44}{before:>12}{after:>12}{ratio:>7.2}x{drift:>7.2}x {word}");
     }

@@ -92,7 +92,8 @@ fn decode_old(data: &Bytes) -> Option<InternalRaftRequest> {
 
 /// Decodes a request that the protobuf library refuses.
 fn decode_leniently(mut data: &[u8], holds: &mut Holds<'_>) -> Option<InternalRaftRequest> {
-    let (mut txn, mut rest) = (None, Vec::new());
+    let mut txn = None;
+    let mut rest = Vec::new();
     while !data.is_empty() {
         let field = take_field(&mut data)?;
         match field.content.filter(|_| field.number == TXN) {
@@ -115,7 +116,8 @@ enum Part<'a> {
 /// branch has all conditions and the remaining operations, because permissions and alarms count
 /// them, too.
 fn flatten(txn: &[u8], holds: &mut Holds<'_>) -> Option<TxnRequest> {
-    let (mut taken, mut others) = (Vec::new(), TxnRequest::default());
+    let mut taken = Vec::new();
+    let mut others = TxnRequest::default();
     let mut parts = alloc::vec![(Part::Txn(txn), true)];
     while let Some((part, is_taken)) = parts.pop() {
         match part {
@@ -210,7 +212,9 @@ mod tests {
     #[test]
     fn announcements_of_etcd_3_5_are_read() {
         let read = |method: &str, path: &str, value: &str| {
-            let (method, path, value) = (method.into(), path.into(), value.into());
+            let method = method.into();
+            let path = path.into();
+            let value = value.into();
             let data = OldRequest { id: 7, method, path, value }.encode_to_vec().into();
             assert_eq!(decode_request(&data, ApplyRules::First, &mut |_| true), None);
             decode_request(&data, ApplyRules::Etcd, &mut |_| true)

@@ -200,7 +200,8 @@ impl ReplicatedState {
         let granted = self.leases.grant_at(index, LeaseId(request.id), request.ttl, now);
         let (result, writes) = match granted {
             Ok(grant) => {
-                let (id, ttl) = (grant.id.get(), grant.ttl);
+                let id = grant.id.get();
+                let ttl = grant.ttl;
                 let response = pb::LeaseGrantResponse { id, ttl, ..Default::default() };
                 (Ok(Response::LeaseGrant(response)), alloc::vec![grant.write])
             }

@@ -14,7 +14,8 @@ impl ReplicatedState {
         if !is_affordable(4 * self.checksums.rows() as usize + 256, now) {
             return;
         }
-        let (applied, rules) = (&self.progress.metadata, self.rules);
+        let applied = &self.progress.metadata;
+        let rules = self.rules;
         assert!(rules <= self.rules_known, "this member follows {rules:?}, which it does not know");
         assert!(self.lineage.since <= applied.index, "{:?} is ahead of {applied:?}", self.lineage);
         self.checksums.check_invariants(self.kv.check_invariants());
@@ -22,7 +23,8 @@ impl ReplicatedState {
         self.auth.auth_store.check_invariants();
         self.auth.tokens.check_invariants(&self.auth.auth_store, now);
         for lease in self.leases.holdings() {
-            let (id, granted) = (lease.id, self.leases.grant_index(lease.id));
+            let id = lease.id;
+            let granted = self.leases.grant_index(lease.id);
             // A restored store begins with the first rules, and keeps its rows.
             let is_allowed = rules != ApplyRules::Etcd || self.is_adopted || granted == LogIndex(0);
             assert!(is_allowed, "lease {id} keeps its grant's index {granted} under {rules:?}");

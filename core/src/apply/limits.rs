@@ -20,7 +20,8 @@ impl ReplicatedState {
         let changed =
             changed.map(|it| Limits { version: index.max(it.version.saturating_add(1)), ..it });
         let Some(limits) = changed.or_else(|| fields.repeated_limits.take()) else { return };
-        (outcome.limits_version, outcome.has_new_facts) = (Some(limits.version), true);
+        outcome.limits_version = Some(limits.version);
+        outcome.has_new_facts = true;
         if limits.version > self.limits.version {
             self.write_setting(extension::row(meta::LIMITS, &limits), outcome);
             self.limits = Arc::new(limits);

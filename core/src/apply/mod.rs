@@ -206,7 +206,8 @@ impl ReplicatedState {
         if self.is_adopted || self.rules < ApplyRules::Etcd {
             return false;
         }
-        (self.is_adopted, self.progress.digest) = (true, 0);
+        self.is_adopted = true;
+        self.progress.digest = 0;
         self.rows_due.push(schema::adopted_row());
         true
     }
@@ -223,14 +224,15 @@ impl ReplicatedState {
             return Ok(None);
         }
         self.check_order(entry)?;
-        let (term_before, awaits_first_entry) =
-            (self.progress.metadata.term, self.awaits_first_entry());
+        let term_before = self.progress.metadata.term;
+        let awaits_first_entry = self.awaits_first_entry();
         let index_before = core::mem::replace(&mut self.progress.metadata.index, entry.index);
         self.progress.metadata.term = entry.term;
         let outcome = match entry.kind {
             EntryKind::Normal => self.apply_normal(now, entry, reads_for).inspect_err(|_| {
                 let applied = &mut self.progress.metadata;
-                (applied.index, applied.term) = (index_before, term_before);
+                applied.index = index_before;
+                applied.term = term_before;
             })?,
             EntryKind::ConfChange => self.apply_conf_change(entry),
             EntryKind::ConfChangeV2 => self.apply_conf_change_v2(entry),
@@ -337,7 +339,8 @@ impl ReplicatedState {
         self.apply_limits(&mut own, &mut outcome);
         if let Some(roster) = own.roster.filter(|it| it.version > self.roster.version) {
             self.write_setting(extension::row(meta::ROSTER, &roster), &mut outcome);
-            (self.roster, outcome.has_new_facts) = (Arc::new(roster), true);
+            self.roster = Arc::new(roster);
+            outcome.has_new_facts = true;
         }
         Ok(Outcome { id: Some(id), user, ..outcome })
     }

@@ -213,7 +213,8 @@ fn learners_are_counted_when_a_leader_of_etcd_added_them() {
 #[test]
 fn a_member_left_over_has_nobody_to_fill_its_store() {
     let log = |voters: &[u64], voters_outgoing: &[u64]| {
-        let (voters, voters_outgoing) = (voters.to_vec(), voters_outgoing.to_vec());
+        let voters = voters.to_vec();
+        let voters_outgoing = voters_outgoing.to_vec();
         let conf_state = ConfState { voters, voters_outgoing, ..ConfState::default() };
         let metadata = SnapshotMetadata { conf_state, ..SnapshotMetadata::default() };
         LogContents { metadata, ..LogContents::default() }

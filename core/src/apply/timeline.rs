@@ -41,7 +41,8 @@ impl ReplicatedState {
     /// Notes an entry that follows one of term `before`.
     pub(super) fn note_term(&mut self, entry: &Entry, before: Term) {
         if entry.term > before {
-            (self.lineage.term_before, self.lineage.since) = (before, entry.index);
+            self.lineage.term_before = before;
+            self.lineage.since = entry.index;
         }
     }
 
@@ -51,7 +52,8 @@ impl ReplicatedState {
         if origin.term != entry.term.get() {
             return;
         }
-        (self.lineage.origin, self.lineage.since) = (origin, entry.index);
+        self.lineage.origin = origin;
+        self.lineage.since = entry.index;
         self.write_later(origin.row());
         if origin.is_raised() {
             outcome.writes.extend(self.kv.raise(Revision(origin.first_revision)));

@@ -131,7 +131,8 @@ mod tests {
             downgrade_info_set: Some(DowngradeInfoSetRequest::default().into()),
             ..InternalRaftRequest::default()
         };
-        let (name, password) = ("alice".to_string(), "apw".to_string());
+        let name = "alice".to_string();
+        let password = "apw".to_string();
         let add = AuthUserAddRequest { name, password, ..AuthUserAddRequest::default() };
         let clear = InternalRaftRequest {
             auth_user_add: Some(add.into()),

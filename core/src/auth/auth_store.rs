@@ -241,7 +241,8 @@ fn load_named<M: Message + Default>(
     snapshot: &dyn StateRead,
     table: Table,
 ) -> Result<BTreeMap<String, M>, StorageFault> {
-    let (mut named, mut broken) = (BTreeMap::new(), None);
+    let mut named = BTreeMap::new();
+    let mut broken = None;
     snapshot.scan(table, &[], &[], &mut |key, value| {
         let name = String::from_utf8_lossy(key).to_string();
         match M::decode(value.clone()).or_else(|error| lenient::decode(value).ok_or(error)) {

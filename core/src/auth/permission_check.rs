@@ -121,7 +121,8 @@ impl PermissionCheck<'_> {
     }
 
     fn check_delete(&self, delete: &DeleteRangeRequest) -> Result<(), Refusal> {
-        let (key, end) = (&delete.key, &delete.range_end);
+        let key = &delete.key;
+        let end = &delete.range_end;
         self.auth_store.check_keys(self.who, key, end, Use::Write)?;
         if delete.prev_kv {
             self.auth_store.check_keys(self.who, key, end, Use::Read)

@@ -76,7 +76,8 @@ impl Desk {
     }
 
     fn log_in(&mut self, user: &str) -> alloc::string::String {
-        let (name, simple_token) = (user.to_string(), "abc".to_string());
+        let name = user.to_string();
+        let simple_token = "abc".to_string();
         let ask = pb::InternalAuthenticateRequest { name, simple_token, ..Default::default() };
         self.ask(Fields { authenticate: Some(ask.into()), ..Fields::default() }).unwrap().token
     }
@@ -102,7 +103,8 @@ impl Desk {
             }
         }
         let leases = Keys(leased.iter().map(|key| Bytes::from_static(key.as_bytes())).collect());
-        let (auth_store, who) = (&*self.auth.auth_store, &self.who(user));
+        let auth_store = &*self.auth.auth_store;
+        let who = &self.who(user);
         PermissionCheck { auth_store, who, leases: &leases }.check(request)
     }
 }
@@ -135,7 +137,8 @@ fn delete_user(name: &str) -> Fields {
 }
 
 fn change_password(name: &str, hash: &str) -> Fields {
-    let (name, hashed_password) = (name.to_string(), hash.to_string());
+    let name = name.to_string();
+    let hashed_password = hash.to_string();
     let change = pb::AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() };
     Fields { auth_user_change_password: Some(change.into()), ..Fields::default() }
 }
@@ -168,7 +171,8 @@ fn permit(role: &str, kind: Type, key: &'static str, range_end: &'static str) ->
 }
 
 fn forbid(role: &str, key: &'static str, range_end: &'static str) -> Fields {
-    let (key, range_end) = (key.into(), range_end.into());
+    let key = key.into();
+    let range_end = range_end.into();
     let revoke = pb::AuthRoleRevokePermissionRequest { role: role.to_string(), key, range_end };
     Fields { auth_role_revoke_permission: Some(revoke.into()), ..Fields::default() }
 }
@@ -366,7 +370,8 @@ fn credentials_resolve_to_a_user_while_auth_is_on() {
 #[test]
 fn password_change_invalidates_tokens() {
     let mut desk = Desk::set_up();
-    let (alice, root) = (desk.log_in("alice"), desk.log_in("root"));
+    let alice = desk.log_in("alice");
+    let root = desk.log_in("root");
     desk.ask(change_password("alice", &STANDARD.encode("new"))).unwrap();
     assert_eq!(desk.identify(Credential::Token(&alice)), Err(Refusal::InvalidAuthToken));
     let again = desk.log_in("alice");
@@ -479,7 +484,8 @@ fn auth_changes_require_root() {
     assert_eq!(desk.check("nobody", &add_role("x"), &[]), Err(Refusal::UserNotFound));
     assert_eq!(desk.check("", &add_role("x"), &[]), Err(Refusal::UserEmpty));
     let auth_store = |desk: &Desk| desk.auth.auth_store.clone();
-    let (old, keys) = (desk.who("root"), (&Bytes::from("a"), &Bytes::new()));
+    let old = desk.who("root");
+    let keys = (&Bytes::from("a"), &Bytes::new());
     desk.ask(add_user("bob")).unwrap();
     for (who, user, role) in [
         ("root", Ok(()), Ok(())),
@@ -542,7 +548,8 @@ fn role_that_would_outgrow_a_row_is_refused() {
 #[test]
 fn hash_with_line_breaks_or_spare_bits_is_applied_as_in_etcd() {
     for hash in ["QR==", "Q\r\nQ==\n"] {
-        let (name, hashed_password) = ("alice".into(), hash.into());
+        let name = "alice".into();
+        let hashed_password = hash.into();
         let change = pb::AuthUserChangePasswordRequest { name, hashed_password, ..<_>::default() };
         let change = Fields { auth_user_change_password: Some(change.into()), ..Fields::default() };
         let mut desk = Desk::set_up();
@@ -583,7 +590,9 @@ fn grant_that_etcd_may_order_differently_is_not_proposed_under_its_rules() {
     let check = |auth_store: &AuthStore, (key, range_end), rules| {
         auth_store.check_proposal(&root(), &permit("app", Type::Read, key, range_end), rules)
     };
-    let (inserted, appended, changed) = (("j", ""), ("z", ""), ("a", "b"));
+    let inserted = ("j", "");
+    let appended = ("z", "");
+    let changed = ("a", "b");
     for count in [12, 48] {
         let shared = with(count, true);
         assert_eq!(check(&shared, inserted, ApplyRules::Etcd), Err(Refusal::NotCapable));

@@ -44,7 +44,9 @@ impl BaseWriter {
         // Records come last, so that a restore knows all else before it streams them.
         let others = Table::OF_ETCD.into_iter().rev().filter(|table| *table != Table::Key);
         let tables = [Table::Key].into_iter().chain(others).collect();
-        let (number, from, stored_bytes) = (0, Vec::new(), 0);
+        let number = 0;
+        let from = Vec::new();
+        let stored_bytes = 0;
         Self { snapshot, timeline, point, attempt, follows_gap, number, tables, from, stored_bytes }
     }
 
@@ -72,14 +74,17 @@ impl BaseWriter {
     pub(super) fn next_part(&mut self, first_aim: u64) -> Result<(Name, Body), StorageFault> {
         let doublings = (self.number / PARTS_OF_ONE_SIZE).min(DOUBLINGS_MAX);
         let bytes_aim = first_aim.saturating_mul(1 << doublings);
-        let (mut rows, mut bytes, mut next) = (Vec::new(), 0, None);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let mut next = None;
         while let Some(&table) = self.tables.last() {
             self.snapshot.scan(table, &self.from, &[], &mut |key, value| {
                 if bytes >= bytes_aim {
                     next = Some(key.to_vec());
                     return ControlFlow::Break(());
                 }
-                let (key, value) = (Bytes::copy_from_slice(key), Some(value.clone()));
+                let key = Bytes::copy_from_slice(key);
+                let value = Some(value.clone());
                 let row = Row { table: table as u32, key, value };
                 bytes += row.bytes();
                 rows.push(row);

@@ -136,7 +136,8 @@ impl Catalog {
         let mut spans: Vec<Span> = Vec::new();
         let mut ends: BTreeMap<Position, usize> = BTreeMap::new();
         for base in bases {
-            let (mut at, mut segments) = (base.point.position, Vec::new());
+            let mut at = base.point.position;
+            let mut segments = Vec::new();
             while !ends.contains_key(&at)
                 && let Some(next) = walk.next(at)?
             {

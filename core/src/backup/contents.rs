@@ -336,7 +336,8 @@ impl Contents {
             let points = ends(span, 0).take_while(|point| point.position.index < begin);
             let points: Vec<Point> = points.collect();
             periods.extend(points.chunk_by(|a, b| a.time_ms <= b.time_ms).map(|run| {
-                let (first, last) = (run[0], run[run.len() - 1]);
+                let first = run[0];
+                let last = run[run.len() - 1];
                 let until = last.position.index;
                 Period { first, last, until, next_term: u64::MAX, own_until: u64::MAX, grace_ms: 0 }
             }));
@@ -399,7 +400,8 @@ impl Period {
         catalog: &'a Catalog,
         time_ms: u64,
     ) -> Result<Option<PastState<'a>>, Fault> {
-        let (from, last) = (self.first.position.index, self.last.position.index);
+        let from = self.first.position.index;
+        let last = self.last.position.index;
         let until = if time_ms > self.last.time_ms { self.until.max(last) } else { last };
         let goal = Goal { target: Target::Time(time_ms), from, until };
         let Some(span) = catalog.spans.iter().rfind(|span| goal.admits(span.first())) else {

@@ -170,7 +170,8 @@ impl Heartbeat {
     pub(super) fn read(bucket: &dyn Bucket, name: HeartbeatName) -> Result<Option<Self>, Fault> {
         let point = |numbers: Vec<u64>| {
             let [index, digest, revision, time_ms] = numbers.try_into().ok()?;
-            let (position, revision) = (Position { index, digest }, revision.cast_signed());
+            let position = Position { index, digest };
+            let revision = revision.cast_signed();
             Some(Point { position, revision, time_ms })
         };
         Ok(bucket.get_heartbeat(&name)?.and_then(|bytes| {
@@ -178,9 +179,11 @@ impl Heartbeat {
                 Stored::decode(bytes).ok()?;
             let damaged =
                 damaged.iter().take(NAMED_MAX).filter_map(|path| Name::parse(path)).collect();
-            let (first, last) = (point(first)?, point(last)?);
+            let first = point(first)?;
+            let last = point(last)?;
             let runs = uploaded.as_chunks::<2>().0.iter().take(RUNS_MAX);
-            let (origin, uploaded) = (origin?, runs.map(|[after, last]| *after..*last).collect());
+            let origin = origin?;
+            let uploaded = runs.map(|[after, last]| *after..*last).collect();
             Some(Self { name, first, last, origin, damaged, term_before, renames, uploaded, owner })
         }))
     }

@@ -94,7 +94,9 @@ impl Inventory {
     }
 
     fn list(bucket: &dyn Bucket, folder: Folder) -> Result<Self, Fault> {
-        let (mut this, mut objects, mut heartbeats) = (Self::default(), 0, 0);
+        let mut this = Self::default();
+        let mut objects = 0;
+        let mut heartbeats = 0;
         bucket.visit(folder, &mut |listed| match listed {
             _ if objects > OBJECTS_MAX || heartbeats > HEARTBEATS_MAX => {}
             Listed::Object(object) => {
@@ -175,7 +177,8 @@ impl Inventory {
     /// The timeline that is meant for a running cluster: its own, or an ancestor for a state from
     /// before that began.
     pub fn choose_for(&self, live: u64, wanted: Wanted) -> Result<Timeline, Unclear> {
-        let (mut branches, mut id) = (self.branches(), live);
+        let mut branches = self.branches();
+        let mut id = live;
         loop {
             let at = branches.iter().position(|branch| branch.id() == id);
             let branch = branches.remove(at.ok_or(Unclear::Absent(id))?);
@@ -321,7 +324,8 @@ impl<'a> Branch<'a> {
 
     /// Whether the wanted state is not older than its beginning, whose objects may have expired.
     fn has_begun(&self, wanted: Wanted) -> bool {
-        let (revision, time_ms) = (self.origin().first_revision, self.began_ms());
+        let revision = self.origin().first_revision;
+        let time_ms = self.began_ms();
         wanted.admits(Point { revision, time_ms, ..Point::default() })
     }
 

@@ -85,7 +85,8 @@ fn has_loss(
         if is_period_whole && is_missing(&period) {
             return true;
         }
-        let (next, term) = (heartbeats.get(number + 1), heartbeat.name.term);
+        let next = heartbeats.get(number + 1);
+        let term = heartbeat.name.term;
         // A leader need not guess what it has uploaded, or skipped, since its last heartbeat.
         if own.is_some_and(|own| own.name.term == term) {
             return false;
@@ -107,7 +108,8 @@ fn missing(catalog: &Catalog, gap: &Range<u64>) -> Vec<Range<u64>> {
         .filter(|(after, last)| gap.start < *last && *after < gap.end)
         .collect();
     segments.sort_unstable();
-    let (mut reached, mut missing) = (gap.start, Vec::new());
+    let mut reached = gap.start;
+    let mut missing = Vec::new();
     for (after, last) in segments.into_iter().chain([(gap.end, gap.end)]) {
         if reached < after {
             missing.push(reached..after);
@@ -119,7 +121,8 @@ fn missing(catalog: &Catalog, gap: &Range<u64>) -> Vec<Range<u64>> {
 
 /// The entries before `end` that a leader has uploaded before its next heartbeat was due.
 fn last_uploads(catalog: &Catalog, heartbeat: &Heartbeat, end: u64) -> Range<u64> {
-    let (objects, from) = (&catalog.objects, heartbeat.last.position.index);
+    let objects = &catalog.objects;
+    let from = heartbeat.last.position.index;
     let later = &objects[objects.partition_point(|object| object.name.index() <= from)..];
     // After a gap, the parts of a base do not wait for earlier segments.
     let segments = later.iter().map(|object| object.name).filter(|name| name.after().is_some());

@@ -48,8 +48,11 @@ pub(super) struct Replaced {
 pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) -> Vec<Run> {
     let parts_max = (segment_bytes / BYTES_PER_PART).max(4) as usize;
     let bytes_max = MERGED_SEGMENTS * segment_bytes;
-    let (mut runs, mut parts, mut bytes) = (Vec::new(), Vec::new(), 0);
-    let (mut after, mut before) = (span.first().position, span.first());
+    let mut runs = Vec::new();
+    let mut parts = Vec::new();
+    let mut bytes = 0;
+    let mut after = span.first().position;
+    let mut before = span.first();
     let mut bases = span.bases.iter().map(|base| base.point.position.index).peekable();
     for segment in &span.segments {
         let last = segment.name.last;
@@ -85,9 +88,10 @@ pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) ->
 impl Run {
     /// Writes merged segments for it: several if its changes are too large for one.
     pub(super) fn merge(&self, bucket: &dyn Bucket) -> Result<(), Fault> {
-        let (mut body, mut count) = (Vec::new(), 0);
-        let (mut after, mut last) =
-            (self.after, Point { position: self.after, ..Point::default() });
+        let mut body = Vec::new();
+        let mut count = 0;
+        let mut after = self.after;
+        let mut last = Point { position: self.after, ..Point::default() };
         for (number, name) in self.parts.iter().enumerate() {
             let mut part = Body::read(bucket, name)?;
             if !part.has(last.position) {

@@ -50,7 +50,8 @@ impl Neighbours {
         (own, own_ms): (Timeline, Option<u64>),
         owner: &Owner,
     ) -> Result<(), Fault> {
-        (self.written, self.successor) = (None, None);
+        self.written = None;
+        self.successor = None;
         let since_ms = core::mem::replace(&mut self.own_ms, own_ms).or(own_ms);
         let mut others = bucket.timelines()?;
         others.retain(|other| other.id != own.id);

@@ -250,9 +250,11 @@ impl Periods {
             return None;
         }
         let Leadership { origin, term_before, since, .. } = self.leadership;
-        let (own, revision) = (self.present.name, self.present.first.revision);
+        let own = self.present.name;
+        let revision = self.present.first.revision;
         let check = |predecessor| {
-            let (owner, neighbours) = (self.present.owner.clone(), self.neighbours.clone());
+            let owner = self.present.owner.clone();
+            let neighbours = self.neighbours.clone();
             let is_first = !self.may_write();
             Work::Check(Check { own, since, revision, predecessor, is_first, owner, neighbours })
         };
@@ -389,7 +391,8 @@ impl Check {
         last_ms: &mut Option<u64>,
     ) -> Result<Writers, Fault> {
         let Self { own, since, revision, predecessor, .. } = *self;
-        let (mut leaders, mut is_ahead) = (BTreeMap::new(), false);
+        let mut leaders = BTreeMap::new();
+        let mut is_ahead = false;
         bucket.visit(Folder::Heartbeats(own.timeline), &mut |listed| {
             let Listed::Heartbeat(name, stored_ms) = listed else { return };
             if name.is_probe() {

@@ -45,7 +45,8 @@ pub(super) fn expired(
     let is_old_base = |base: &&Base| base.parts.iter().all(is_old);
     let old_bases = catalog.spans.iter().flat_map(|span| &span.bases).filter(is_old_base);
     let newest_old = old_bases.map(|base| base.point.time_ms).max()?;
-    let (mut kept_from, mut replacements) = (u64::MAX, Vec::new());
+    let mut kept_from = u64::MAX;
+    let mut replacements = Vec::new();
     for span in &catalog.spans {
         let has_ended = span.last().time_ms < newest_old
             && span.bases.iter().all(|base| is_old_base(&base) && base.point.time_ms < newest_old)

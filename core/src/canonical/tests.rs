@@ -90,10 +90,12 @@ fn replica_outputs_differ() {
 
 #[test]
 fn state_inputs_differ() {
-    let (token, stream) = (Token(7), StreamId(7));
+    let token = Token(7);
+    let stream = StreamId(7);
     let snapshot: Arc<dyn StateRead> = Arc::new(Rows::default());
     let who = AuthInfo { user: "alice".into(), revision: 7 };
-    let (put, txn) = (pb::PutRequest::default(), pb::TxnRequest::default());
+    let put = pb::PutRequest::default();
+    let txn = pb::TxnRequest::default();
     let all = [
         StateInput::Request { token, who: Ok(who.clone()), request: Request::Put(put) },
         StateInput::Request { token, who: Ok(who.clone()), request: Request::Txn(txn) },
@@ -133,7 +135,8 @@ fn state_inputs_differ() {
 
 #[test]
 fn state_outputs_differ() {
-    let (token, stream) = (Token(7), StreamId(7));
+    let token = Token(7);
+    let stream = StreamId(7);
     let snapshot: Arc<dyn StateRead> = Arc::new(Rows::default());
     let row = Write { table: Table::Key, key: Bytes::new(), value: None };
     let kept = Write { value: Some(Bytes::new()), ..row.clone() };

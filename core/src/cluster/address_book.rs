@@ -90,7 +90,8 @@ impl AddressBook {
         if member != self.own {
             return self.handle_greeting(member, &[url]);
         }
-        (self.own_urls, self.is_located) = (Vec::from([url]), true);
+        self.own_urls = Vec::from([url]);
+        self.is_located = true;
         true
     }
 

@@ -82,7 +82,8 @@ impl Replay {
         let mut state = State::open(config, snapshot, Time::ZERO).map_err(|fault| fault.what)?;
         let stored = state.snapshot_metadata().index;
         let missing = &log.entries[log.entries.partition_point(|entry| entry.index <= stored)..];
-        let (mut view, mut writes) = (None, Vec::new());
+        let mut view = None;
+        let mut writes = Vec::new();
         let mut chunks = missing.chunks(ENTRIES_AT_ONCE);
         loop {
             while let Some(output) = state.poll_output() {
@@ -114,7 +115,8 @@ impl Replay {
         random: u64,
     ) -> Result<Additions, String> {
         let facts = self.view.facts();
-        let (last, term) = (self.last.0, self.last.1.max(hard_state.term));
+        let last = self.last.0;
+        let term = self.last.1.max(hard_state.term);
         let own = facts.members.iter().find(|member| member.id == facts.member.get());
         let entries = force_new_cluster(facts.member, &facts.members, (last, term));
         let (own, mut entries) = own.zip(entries).ok_or_else(|| {

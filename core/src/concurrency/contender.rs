@@ -106,7 +106,9 @@ impl<E> Contender<E> {
     }
 
     fn put(&self) -> pb::PutRequest {
-        let (key, value, lease) = (self.key.clone(), self.value.clone(), self.lease);
+        let key = self.key.clone();
+        let value = self.value.clone();
+        let lease = self.lease;
         pb::PutRequest { key, value, lease, ..pb::PutRequest::default() }
     }
 

@@ -20,7 +20,8 @@ impl<R, S: Machine<Input = StateInput>> Shell<R, S> {
     /// Makes a request, whose answer will be among the outbox's `responses`.
     pub fn request(&mut self, request: Request) -> Token {
         self.calls += 1;
-        let (token, who) = (Token(self.calls), Ok(Default::default()));
+        let token = Token(self.calls);
+        let who = Ok(Default::default());
         self.state.handle(self.now, StateInput::Request { token, who, request });
         token
     }
@@ -35,7 +36,8 @@ impl<R, S: Machine<Input = StateInput>> Shell<R, S> {
     /// Opens a stream with one watch.
     pub fn watch(&mut self, create: pb::WatchCreateRequest) -> StreamId {
         self.calls += 1;
-        let (stream, who) = (StreamId(self.calls), Ok(Default::default()));
+        let stream = StreamId(self.calls);
+        let who = Ok(Default::default());
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
         let message = pb::WatchRequest { request_union };
         self.state.handle(self.now, StateInput::StreamOpened { stream, frame_bytes_max: 1 << 20 });

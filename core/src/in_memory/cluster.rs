@@ -90,7 +90,8 @@ where
 
     /// Starts a member on an empty disk. It waits until a request has added it to the cluster.
     pub fn start(&mut self, id: MemberId, adjust: impl FnOnce(&mut Config)) {
-        let (name, client_urls) = (format!("m{id}"), vec![format!("http://m{id}:2379")]);
+        let name = format!("m{id}");
+        let client_urls = vec![format!("http://m{id}:2379")];
         let mut config =
             Config { member: id, cluster: ClusterId(1), name, client_urls, ..Config::default() };
         adjust(&mut config);
@@ -111,7 +112,9 @@ where
 
     /// Opens a member from its disk. If it runs, it crashes first.
     pub fn restart(&mut self, id: MemberId) -> Result<(), StorageFault> {
-        let (disk, open, now) = (self.crash(id).clone(), self.open, self.now);
+        let disk = self.crash(id).clone();
+        let open = self.open;
+        let now = self.now;
         let config = self.config(id);
         // The IDs of proposals count up from this number, and must differ between runs.
         config.boot += 1 << 20;
@@ -176,7 +179,8 @@ where
         limit: Duration,
         mut poll: impl FnMut(&mut Self) -> Option<T>,
     ) -> Option<T> {
-        let (end, mut turns) = (self.now + limit, 0);
+        let end = self.now + limit;
+        let mut turns = 0;
         loop {
             self.settle();
             let found = poll(self);

@@ -108,7 +108,8 @@ impl Expiry {
     /// Whole seconds left, rounded towards 0.
     pub(super) fn remaining(&self, id: LeaseId, now: Time) -> Option<i64> {
         let deadline = *self.deadlines.get(&id)?;
-        let (left, overdue) = (deadline.since(now), now.since(deadline));
+        let left = deadline.since(now);
+        let overdue = now.since(deadline);
         let whole = |rest: Duration| i64::try_from(rest.as_secs()).unwrap_or(i64::MAX);
         Some(if left > Duration::ZERO { whole(left) } else { -whole(overdue) })
     }
@@ -182,7 +183,8 @@ impl Expiry {
 
     pub(super) fn check_invariants(&self, lessor: &Lessor, now: Time) {
         let Self { deadlines, waiting, in_flight, retries, next_pass, checkpoints } = self;
-        let (timer, leases) = (Timer::new(now, lessor.poll_timeout()), &lessor.leases);
+        let timer = Timer::new(now, lessor.poll_timeout());
+        let leases = &lessor.leases;
         assert!(
             deadlines.keys().eq(leases.keys()),
             "not all leases, or others, have {deadlines:?}"

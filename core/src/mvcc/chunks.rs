@@ -362,7 +362,9 @@ impl<C: Chunk> Chunks<C> {
     fn finish_chunk(&mut self) -> C {
         self.sent += self.chunk_keys;
         self.keys_left -= self.chunk_keys;
-        (self.chunk_keys, self.chunk_bytes, self.fields_bytes) = (0, 0, 0);
+        self.chunk_keys = 0;
+        self.chunk_bytes = 0;
+        self.fields_bytes = 0;
         mem::take(&mut self.chunk)
     }
 
@@ -384,7 +386,9 @@ impl<C: Chunk> Chunks<C> {
         let header = ResponseHeader { revision: self.revision.get(), ..ResponseHeader::default() };
         let count = i64::try_from(self.sent).unwrap_or(i64::MAX).saturating_add(uncounted);
         let end = chunk.end();
-        (end.header, end.more, end.count) = (Some(header), more, count);
+        end.header = Some(header);
+        end.more = more;
+        end.count = count;
         chunk
     }
 }

@@ -116,7 +116,8 @@ impl Mvcc {
         self.compaction.iter().for_each(|running| running.check_invariants(*compacted));
 
         let swept = if self.compaction.is_some() { -1 } else { *compacted };
-        let (mut versions, mut unstored) = (0, 0);
+        let mut versions = 0;
+        let mut unstored = 0;
         index.check_invariants(swept, &mut |version| {
             assert!(version.at.main <= *revision, "{version:?} is after revision {revision}");
             versions += 1;
@@ -154,7 +155,8 @@ fn load_index(
     let snapshot = records.snapshot();
     let flushed = snapshot.flushed_until(Table::Key).map(|key| RowKey::parse(&key)).transpose()?;
     let unproven = flushed.map_or(RevisionKey::first_of(0), |row| row.at.next());
-    let (mut named, mut there) = (Checksum::default(), Checksum::default());
+    let mut named = Checksum::default();
+    let mut there = Checksum::default();
     let (mut metadata_table, covered) =
         KeyMetadataTable::load(snapshot.as_ref(), key_metadata_max, &mut |key_metadata| {
             if key_metadata.row.at >= unproven {

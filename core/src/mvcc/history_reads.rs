@@ -40,7 +40,9 @@ impl History for KvView {
         let from = span.from.get().max(0);
         let until = span.until.get().min(self.revision);
         let mut unseen = until.max(from.saturating_sub(1)).saturating_add(1);
-        let (mut looked_at, mut bytes, mut current) = (0_usize, 0, None);
+        let mut looked_at = 0_usize;
+        let mut bytes = 0;
+        let mut current = None;
         self.records.scan(RevisionKey::first_of(from), until, &mut |row, record| {
             if current != Some(row.at.main) {
                 if looked_at >= span.records_max.max(1) || bytes >= span.bytes_max.max(1) {
@@ -65,7 +67,8 @@ impl History for KvView {
         keys: &KeyRange,
         visit: &mut dyn FnMut(Revision, Event),
     ) -> Result<Option<(Revision, usize)>, ReadError> {
-        let (from, until) = (span.from.get().max(0), span.until.get().min(self.revision));
+        let from = span.from.get().max(0);
+        let until = span.until.get().min(self.revision);
         let found = (self.compacted <= from && from <= until)
             .then(|| self.index.since(keys, (from, until), span.records_max / SCANNED_PER_READ));
         let Some(found) = found.flatten() else { return Ok(None) };
@@ -73,7 +76,9 @@ impl History for KvView {
         if cost as i64 > found.until - from + 1 {
             return Ok(None);
         }
-        let (mut reached, mut bytes, mut current) = (found.until + 1, 0, None);
+        let mut reached = found.until + 1;
+        let mut bytes = 0;
+        let mut current = None;
         for (at, (key, version)) in found.changes {
             if current.replace(at.main) != Some(at.main) && bytes >= span.bytes_max.max(1) {
                 reached = at.main;

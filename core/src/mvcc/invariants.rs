@@ -17,7 +17,8 @@ impl Mvcc {
         raised: &[Revision],
         writes: &[Write],
     ) -> Result<(), StorageFault> {
-        let (revision, compacted) = (self.revision().get(), self.compacted().get());
+        let revision = self.revision().get();
+        let compacted = self.compacted().get();
         require!(compacted <= revision, "revision {compacted} is compacted at revision {revision}");
         let mut last = RevisionKey::last_of(before.get());
         for write in writes.iter().filter(|write| write.table == Table::Key) {

@@ -75,7 +75,9 @@ impl KeyMetadataTable {
         show: &mut dyn FnMut(&KeyMetadata<'_>),
     ) -> Result<(Self, Option<RevisionKey>), StorageFault> {
         let mut gone = RemovedRecords::load(snapshot)?;
-        let (mut count, mut newest, mut covered) = (0, None, None);
+        let mut count = 0;
+        let mut newest = None;
+        let mut covered = None;
         visit_rows(snapshot, &[], GONE, &mut |first, row| {
             newest = Some(Bytes::copy_from_slice(first));
             key_metadata::visit_row(first, row, &mut |key_metadata| {
@@ -167,7 +169,8 @@ impl KeyMetadataTable {
         if let Some(cursor) = renewal.cursor.clone() {
             return Ok(renewal.step(&cursor, snapshot, index)?.into_iter().collect());
         }
-        let (first, end) = (self.gone_rows.0, renewal.gone_rows_until);
+        let first = self.gone_rows.0;
+        let end = renewal.gone_rows_until;
         let until = end.min(first.saturating_add(rows_max as u64));
         self.gone_rows.0 = until;
         if until == end {
@@ -251,7 +254,8 @@ struct RemovedRecords {
 
 impl RemovedRecords {
     fn load(snapshot: &dyn StateRead) -> Result<Self, StorageFault> {
-        let (mut sorted, mut rows) = (Vec::new(), None);
+        let mut sorted = Vec::new();
+        let mut rows = None;
         visit_rows(snapshot, GONE, &[], &mut |key, value| {
             let number = key_metadata::load_gone(key, value, &mut sorted)?;
             let after = number.saturating_add(1);
@@ -277,7 +281,8 @@ pub fn check_key_metadata(snapshot: &dyn StateRead) -> Result<(), StorageFault> 
     visit_rows(snapshot, &[], GONE, &mut |key, row| {
         let from = covered.map_or(RevisionKey::default(), RevisionKey::next);
         let first = RowKey::parse(key)?.at;
-        let (mut told, mut there) = (KeyMetadataRow::at(first), KeyMetadataRow::at(first));
+        let mut told = KeyMetadataRow::at(first);
+        let mut there = KeyMetadataRow::at(first);
         key_metadata::visit_row(key, row, &mut |key_metadata| {
             if !gone.has(key_metadata.row.at) {
                 told.push(key_metadata);

@@ -132,7 +132,8 @@ impl KvView {
         if keys > budget.keys {
             return Ok(None);
         }
-        let (mut held, mut is_over) = (0, false);
+        let mut held = 0;
+        let mut is_over = false;
         let read = self.range_holding(request, &mut |bytes| {
             is_over = bytes > held && held >= budget.bytes;
             held = bytes;
@@ -171,7 +172,8 @@ impl KvView {
     ) -> Result<i64, ReadError> {
         let keys = KeyRange::parse(&request.key, &request.range_end);
         let enough = enough(request);
-        let (mut seen, mut error) = (0, None);
+        let mut seen = 0;
+        let mut error = None;
         let flow = self.index.visit(&keys, main, &mut |key, version| {
             if enough.is_some_and(|enough| kept.items.len() >= enough) {
                 return ControlFlow::Break(());

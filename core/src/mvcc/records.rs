@@ -167,7 +167,8 @@ impl Records {
 
     /// Returns the number of records in memory, and the last main revision in the snapshot.
     pub(super) fn check_invariants(&self) -> (u64, i64) {
-        let (mut count, stored) = (0, self.stored);
+        let mut count = 0;
+        let stored = self.stored;
         self.recent.check_invariants(&mut |Recent { row, .. }| {
             assert!(row.at.main > stored, "{row:?} is in memory, but {stored} is stored");
             count += 1;

@@ -130,7 +130,8 @@ impl Mvcc {
 
     pub(super) fn check_sizes(&self) {
         for size in &self.sizes {
-            let (mut bytes, from) = (0, (&size.prefix[..], RevisionKey::default()));
+            let mut bytes = 0;
+            let from = (&size.prefix[..], RevisionKey::default());
             let walked = self.now.visit_sizes(&size.prefix, from, &mut |version| {
                 bytes += if size.has_counted(version.key, version.at) { version.bytes } else { 0 };
                 ControlFlow::Continue(())

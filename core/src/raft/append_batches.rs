@@ -227,7 +227,8 @@ mod tests {
 
     #[test]
     fn no_write_waits_for_a_follower_that_gets_no_entries() {
-        let (idle, working) = (2, 3);
+        let idle = 2;
+        let working = 3;
         let mut batches = AppendBatches::new(Duration::from_millis(5));
         let mut now = Time::ZERO;
         batches.handle_answer(now, &Message { from: idle, reject: true, ..Message::default() });

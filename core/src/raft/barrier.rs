@@ -56,7 +56,8 @@ impl Barriers {
 
     pub(crate) fn check_invariants(&self) {
         let Some((&oldest, _)) = self.waiting.first_key_value() else { return };
-        let (count, asked) = (self.waiting.len(), self.asked);
+        let count = self.waiting.len();
+        let asked = self.asked;
         assert!(
             oldest > 0 && oldest + count as u64 == asked + 1 && count <= PENDING_READS_MAX,
             "{count} barriers wait from number {oldest} on, and {asked} were asked for"

@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn stamp_counts_only_in_its_term() {
-        let (mut clock, next) = (LeaderClock::default(), Term(4));
+        let mut clock = LeaderClock::default();
+        let next = Term(4);
         clock.handle_stamp(ms(0), TERM, stamp(ms(50_000)));
         clock.handle_stamp(ms(0), next, 0);
         assert!(!has_expired(clock.expiry(next, ms(0)), Time::FAR), "that leader sends none");

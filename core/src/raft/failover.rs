@@ -170,7 +170,8 @@ impl Failover {
             return None;
         }
         let is_false_alarm = was_suspected && needed > self.tolerance;
-        (self.tolerance, self.tolerance_set_at) = (needed, now);
+        self.tolerance = needed;
+        self.tolerance_set_at = now;
         is_false_alarm.then_some(needed)
     }
 
@@ -215,7 +216,8 @@ impl Failover {
         let least = self.tolerance_min;
         let is_quiet = now.since(self.tolerance_set_at) >= QUIET_ELECTIONS * self.election_timeout;
         if is_quiet && self.tolerance > least {
-            (self.tolerance, self.tolerance_set_at) = (least.max(self.tolerance / 2), now);
+            self.tolerance = least.max(self.tolerance / 2);
+            self.tolerance_set_at = now;
             self.check_silence(now);
         }
     }

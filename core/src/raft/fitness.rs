@@ -87,7 +87,8 @@ impl Fitness {
     }
 
     pub(crate) fn forget_leader(&mut self) {
-        (self.leader_commit, self.acknowledged) = (LogIndex(0), None);
+        self.leader_commit = LogIndex(0);
+        self.acknowledged = None;
     }
 
     /// Returns the new verdict, if it has changed.
@@ -121,7 +122,8 @@ impl Fitness {
 
     fn watch_log(&mut self, signs: Signs) {
         let committed = signs.committed.max(self.leader_commit);
-        let (owed, ticks) = (self.owed.0.min(committed), self.owed.1);
+        let owed = self.owed.0.min(committed);
+        let ticks = self.owed.1;
         let is_written = signs.persisted >= owed;
         // Only a new heartbeat shows that the leader still lacks the acknowledgement.
         let is_unheard = match self.acknowledged.take() {

@@ -1,7 +1,8 @@
 //! The rules that each batch for the log must keep. A server checks them, too.
 //!
 //! A batch is compared only with what the same process has read or written before. Messages that
-//! contradict the rules are refused in `message/mod.rs`, so only a defect of this member breaks one.
+//! contradict the rules are refused in `message/mod.rs`, so only a defect of this member breaks
+//! one.
 
 use super::node::Work;
 use crate::error::StorageFault;
@@ -23,22 +24,26 @@ impl WrittenLog {
     pub(crate) fn check_batch(self, work: &Work) -> Result<(), StorageFault> {
         let hard_state = work.hard_state.unwrap_or(self.hard_state);
         check_hard_state(self.hard_state, hard_state)?;
-        let (mut committed, mut last) = (self.hard_state.commit.max(self.emitted), self.last);
+        let mut committed = self.hard_state.commit.max(self.emitted);
+        let mut last = self.last;
         if let Some(snapshot) = &work.snapshot {
             let index = snapshot.index;
             require!(index >= committed, "a snapshot at {index} lacks committed entry {committed}");
-            (committed, last) = (index, index);
+            committed = index;
+            last = index;
         }
         if let Some(&Entry { index, .. }) = work.entries.first() {
             require!(index > committed, "committed entry {index} is replaced");
             last = last.min(LogIndex(index.get() - 1));
         }
-        let (mut last_term, HardState { term: own_term, commit, .. }) = (Term(0), hard_state);
+        let mut last_term = Term(0);
+        let HardState { term: own_term, commit, .. } = hard_state;
         for &Entry { index, term, .. } in &work.entries {
             require!(index == last.next(), "entry {index} follows entry {last}");
             require!(term >= last_term, "entry {index} has term {term} after term {last_term}");
             require!(term <= own_term, "entry {index} has term {term} in term {own_term}");
-            (last, last_term) = (index, term);
+            last = index;
+            last_term = term;
         }
         require!(commit <= last, "entry {commit} is committed, but the log ends at {last}");
         Ok(())

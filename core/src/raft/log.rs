@@ -231,12 +231,15 @@ impl Log {
         if !is_affordable(self.entries.len(), now) {
             return;
         }
-        let (mut last, mut bytes, mut unapplied_bytes) = (start, 0, 0);
+        let mut last = start;
+        let mut bytes = 0;
+        let mut unapplied_bytes = 0;
         for entry in &self.entries {
             let this = Point { index: entry.index, term: entry.term };
             let follows = this.index == last.index + 1 && this.term >= last.term;
             assert!(follows, "the entry {this:?} follows {last:?} in the log");
-            (last, bytes) = (this, bytes + size(entry));
+            last = this;
+            bytes = bytes + size(entry);
             unapplied_bytes += if this.index > self.applied { size(entry) } else { 0 };
         }
         assert_eq!(

@@ -68,7 +68,8 @@ pub(crate) fn load_log(
         if entry.index != last.next() || entry.term < term {
             return fault("entries do not follow one another");
         }
-        (last, term) = (entry.index, entry.term);
+        last = entry.index;
+        term = entry.term;
     }
     if last < stored.index {
         if log.hard_state.commit > stored.index {
@@ -76,7 +77,8 @@ pub(crate) fn load_log(
         }
         log.metadata = stored.clone();
         log.entries.clear();
-        (last, term) = (stored.index, stored.term);
+        last = stored.index;
+        term = stored.term;
     }
     if log.hard_state.commit > last {
         return fault("the log ends before what was committed");

@@ -100,7 +100,8 @@ impl Question {
 /// As leader: adds the stamp of the entry that the asking member disputes to a read index.
 pub(crate) fn stamp_answer(answer: &mut Message, own_stamp: impl Fn(u64) -> Option<Stamp>) {
     if let Some(stamp) = Question::answered_by(answer).and_then(|it| own_stamp(it.disputed)) {
-        (answer.log_term, answer.reject_hint) = (stamp.term, stamp.fingerprint);
+        answer.log_term = stamp.term;
+        answer.reject_hint = stamp.fingerprint;
     }
 }
 

@@ -53,7 +53,8 @@ impl fmt::Debug for Follower<'_> {
 
 impl fmt::Debug for Raw {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (raft, log) = (&self.raft, &self.raft.raft_log);
+        let raft = &self.raft;
+        let log = &self.raft.raft_log;
         let progress = raft.prs().iter().map(|(id, progress)| (id, Follower(progress)));
         let reads = raft.read_only.read_index_queue.iter().map(|context| {
             let read = raft.read_only.pending_read_index.get(context);

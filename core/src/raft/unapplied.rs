@@ -67,7 +67,8 @@ impl Backlog {
 
     /// The entries after `applied` up to `emitted` are handed out.
     pub(crate) fn check_invariants(&self, now: Time, applied: LogIndex, emitted: LogIndex) {
-        let (oldest, newest) = (self.unapplied.parts.front(), self.unapplied.parts.back());
+        let oldest = self.unapplied.parts.front();
+        let newest = self.unapplied.parts.back();
         assert!(
             oldest.is_none_or(|(last, _)| *last > applied)
                 && newest.map_or(applied, |(last, _)| *last) == emitted

@@ -337,7 +337,8 @@ impl Action {
                 Self::StreamOpened(pair(stream.get(), *frame_bytes_max as u64))
             }
             StateInput::StreamMessage { stream, who, message } => {
-                let (stream, message) = (stream.get(), message.clone());
+                let stream = stream.get();
+                let message = message.clone();
                 Self::StreamMessage(StreamMessage { stream, who: who.into(), message })
             }
             StateInput::CallEnded { token } => Self::CallEnded(token.get()),

@@ -229,7 +229,8 @@ mod tests {
             // The context of a membership change has the number of a put.
             entry(EntryKind::ConfChange, putting(&"a member".into())),
         ];
-        let (put, txn) = (Request::Put(put(value)), Request::Txn(txn(value, 2)));
+        let put = Request::Put(put(value));
+        let txn = Request::Txn(txn(value, 2));
         let inputs =
             [call(put), call(txn), StateInput::FromReplica(ToState::Committed { entries })];
         let event = |input| Event { after: 5, action: Action::of(input) };
@@ -245,7 +246,8 @@ mod tests {
 
     #[test]
     fn values_are_replaced_and_nothing_else() {
-        let (secret, substitute) = (Bytes::from(SECRET), substitute(SECRET));
+        let secret = Bytes::from(SECRET);
+        let substitute = substitute(SECRET);
         for (content, record, expected) in [
             (Content::Events, events(&secret), events(&substitute)),
             (Content::Rows, rows(Table::Key, &secret), rows(Table::Key, &substitute)),

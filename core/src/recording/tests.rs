@@ -91,7 +91,9 @@ fn requests_round_trip() {
 
 #[test]
 fn other_inputs_round_trip() {
-    let (stream, context, members) = (StreamId(7), BarrierId(7), vec![FROM, MemberId(1)]);
+    let stream = StreamId(7);
+    let context = BarrierId(7);
+    let members = vec![FROM, MemberId(1)];
     let snapshot: Arc<dyn StateRead> = Arc::new(Rows::default());
     let kinds = [EntryKind::Normal, EntryKind::ConfChange, EntryKind::ConfChangeV2];
     let entry = |kind| Entry { term: Term(3), index: LogIndex(4), kind, data: "data".into() };

@@ -19,7 +19,8 @@ fn unfit(why: Unfit) -> Redirects {
 }
 
 fn attempt(kind: Kind, ms: u64, timeout: Option<u64>) -> Attempt {
-    let (from, timeout) = (Some(FROM), timeout.map(Duration::from_millis));
+    let from = Some(FROM);
+    let timeout = timeout.map(Duration::from_millis);
     let library = Library::Go;
     Attempt { connection: 1, from, library, checks_health: false, kind, at: at(ms), timeout }
 }
@@ -45,7 +46,8 @@ fn call_that_keeps_coming_back_is_admitted() {
 fn new_calls_are_refused_however_many_there_are() {
     let mut redirects = unfit(Unfit::CutOff);
     for ms in FAULT..3 * FAULT {
-        let (other, equal) = (attempt(Kind::Write, ms, None), attempt(Kind::Read, ms, Some(5_000)));
+        let other = attempt(Kind::Write, ms, None);
+        let equal = attempt(Kind::Read, ms, Some(5_000));
         assert_eq!(redirects.handle_attempt(other, ms), Verdict::Refuse);
         assert_eq!(redirects.handle_attempt(equal, 7), Verdict::Refuse);
     }
@@ -154,7 +156,8 @@ fn memory_is_bounded() {
 fn client_that_only_resumes_loses_only_its_older_streams() {
     let redirects = unfit(Unfit::CutOff);
     let ends = |kind, ms| {
-        let (library, checks_health) = (Library::Other, true);
+        let library = Library::Other;
+        let checks_health = true;
         redirects.ends(at(60_000), Attempt { library, checks_health, ..attempt(kind, ms, None) })
     };
     for kind in [Kind::Watch, Kind::Renewals] {
@@ -220,7 +223,8 @@ fn attempts_of_a_call_without_a_deadline_outlast_short_trouble_of_all_members() 
         let mut members = Vec::from_iter((0..count).map(|_| unfit(Unfit::CutOff)));
         let mut ms = FAULT;
         for number in 0..100 {
-            let (member, attempt) = (&mut members[number % count], attempt(kind, ms, None));
+            let member = &mut members[number % count];
+            let attempt = attempt(kind, ms, None);
             member.handle_applied(at(FAULT), LogIndex(7));
             let is_admitted = member.handle_attempt(attempt, 7) == Verdict::Admit;
             let hold = member.hold(attempt).filter(|_| is_admitted).unwrap_or_default();
@@ -234,7 +238,8 @@ fn attempts_of_a_call_without_a_deadline_outlast_short_trouble_of_all_members() 
 
 #[test]
 fn streams_need_no_leader_while_etcd_would_have_kept_them() {
-    let (redirects, timeout) = (unfit(Unfit::CutOff), Duration::from_millis(600));
+    let redirects = unfit(Unfit::CutOff);
+    let timeout = Duration::from_millis(600);
     let waives = |ms| KINDS.map(|kind| redirects.waives_leader(attempt(kind, ms, None), timeout));
     assert_eq!((waives(3_999), waives(4_000)), ([false, false, true, true], [false; 4]));
 }

@@ -50,7 +50,8 @@ where
 #[test]
 fn released_machines_elect_write_and_catch_up_like_current_ones() {
     let short_log = |config: &mut member::Config| {
-        (config.snapshot_count, config.snapshot_catchup_entries) = (4, 2);
+        config.snapshot_count = 4;
+        config.snapshot_catchup_entries = 2;
     };
     let released = crash_leader(Cluster::with_machines(3, short_log, open));
     for (released, current) in released.iter().zip(crash_leader(Cluster::new(3, short_log))) {
@@ -60,20 +61,23 @@ fn released_machines_elect_write_and_catch_up_like_current_ones() {
 
 #[test]
 fn released_state_shows_the_changes_and_facts_of_the_current_one() {
-    let (id, mut cluster) = (MemberId(1), Cluster::new(1, |config| config.has_backup = true));
+    let id = MemberId(1);
+    let mut cluster = Cluster::new(1, |config| config.has_backup = true);
     cluster.put(id, "k", "v").unwrap();
     cluster.advance(Duration::from_secs(1));
     let config = Config::from(&*cluster.config(id));
     let current = cluster.member(id);
 
     let mut state = State::open(&config, Arc::new(Rows::default()), Time(0)).unwrap();
-    let (entries, mut shown) = (current.disk.log.entries.clone(), Vec::new());
+    let entries = current.disk.log.entries.clone();
+    let mut shown = Vec::new();
     state.handle_showing(Time(0), StateInput::Committed { entries }, 7, &mut shown);
     let changes = current.outbox.backup.iter().flat_map(|(changes, _)| changes.clone());
     assert_eq!(shown, Vec::from_iter(changes.map(|change| Change { time_ms: 7, ..change })));
     assert_eq!(shown.last().map(|change| change.revision), Some(2));
 
-    let (view, facts) = (current.view(), current.view().facts());
+    let view = current.view();
+    let facts = current.view().facts();
     assert_eq!((view.facts.role, view.facts.applied), (facts.role, facts.applied));
     assert_eq!((&view.facts.members, view.history()), (&facts.members, facts.history));
     assert_eq!(view.facts.apply_rules.number(), facts.apply_rules.number());

@@ -19,7 +19,8 @@ impl Replica {
     }
 
     pub(super) fn announce_role(&mut self, why: &'static str) {
-        let (before, role) = (self.role, self.node.role());
+        let before = self.role;
+        let role = self.node.role();
         self.announce_log_end(role);
         if role == before {
             return;

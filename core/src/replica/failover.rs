@@ -14,7 +14,9 @@ use crate::raft::hints::{encode_suspicion, parse_suspicion};
 impl Replica {
     /// Looks at a message before raft does. Returns whether raft must not get it.
     pub(super) fn intercept(&mut self, from: MemberId, message: &raftpb::Message) -> bool {
-        let (now, term, suspicion) = (self.now, Term(message.term), parse_suspicion(message));
+        let now = self.now;
+        let term = Term(message.term);
+        let suspicion = parse_suspicion(message);
         let is_addressed = self.is_addressed(from, message);
         let Some(failover) = self.failover.as_mut().filter(|_| is_addressed) else {
             return suspicion.is_some();

@@ -38,7 +38,8 @@ impl Replica {
 
     /// The state has been told what raft knows.
     fn check_announcements(&self) {
-        let (role, committed) = (self.node.role(), self.node.committed());
+        let role = self.node.role();
+        let committed = self.node.committed();
         assert_eq!(self.role, role, "the announced role is not raft's");
         assert_eq!(self.announced_commit, committed, "the announced commit index is not raft's");
         let handover = self.leadership.handover;
@@ -51,7 +52,8 @@ impl Replica {
 
     /// Each entry is as far on its way to the disk and the state as it can be.
     fn check_log_positions(&self) {
-        let (at, emitted) = (self.pointers(), self.node.emitted());
+        let at = self.pointers();
+        let emitted = self.node.emitted();
         assert!(
             !self.unsynced.is_clear() || at.persisted == at.accepted,
             "entries are neither durable nor in a batch: {at:?}"

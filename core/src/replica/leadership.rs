@@ -38,7 +38,8 @@ pub(super) struct LeaderOutage {
 
 impl Leadership {
     pub(super) fn new(config: &Config) -> Self {
-        let (own, note_interval) = (config.member, config.note_interval);
+        let own = config.member;
+        let note_interval = config.note_interval;
         Self {
             own,
             note_interval,
@@ -94,7 +95,8 @@ impl Replica {
             self.lag.forget();
             return;
         }
-        let (committed, persisted) = (self.node.committed(), self.node.persisted());
+        let committed = self.node.committed();
+        let persisted = self.node.persisted();
         let Some(by) = self.lag.observe(self.now, committed, persisted) else { return };
         if self.hand_over(None, "this member's disk is slower than those of a majority") {
             crate::probe!("leadership transferred for a slow disk");

@@ -60,7 +60,8 @@ impl ForwardedProposals {
     }
 
     pub(super) fn check_invariants(&self) {
-        let (count, bytes) = (self.messages.len(), self.bytes);
+        let count = self.messages.len();
+        let bytes = self.bytes;
         assert!(
             (count == 0) == (bytes == 0) && bytes <= PENDING_BYTES_MAX,
             "{count} forwarded messages count as {bytes} bytes"

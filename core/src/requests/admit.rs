@@ -96,7 +96,8 @@ pub(crate) fn check_space(
 
 /// Whether the request would exceed the quota, so that the alarm must be raised.
 pub(crate) fn exceeds_quota(request: &Request, on: &Conditions) -> bool {
-    let (cost, quota) = (space_needed(request), on.quota);
+    let cost = space_needed(request);
+    let quota = on.quota;
     cost > 0 && quota > 0 && on.db_size + cost >= quota
 }
 

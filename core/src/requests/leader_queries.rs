@@ -167,7 +167,8 @@ mod tests {
             (leader_queries, id)
         };
         for bit in 1..u64::BITS {
-            let ((mut first, _), (_, second)) = (ask(1), ask(1 | 1 << bit));
+            let (mut first, _) = ask(1);
+            let (_, second) = ask(1 | 1 << bit);
             assert_eq!(first.remove(second), None, "the IDs differ in bit {bit}");
         }
     }

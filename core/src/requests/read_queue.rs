@@ -191,7 +191,8 @@ impl<T> ReadQueue<T> {
         applied: Option<LogIndex>,
         mut visit: impl FnMut(&T),
     ) {
-        let (mut size, mut unanswered) = (self.waiting.len(), 0);
+        let mut size = self.waiting.len();
+        let mut unanswered = 0;
         for ReadBatch { context, asked_at, deadline, index, waiters, .. } in &self.batches {
             assert!(!waiters.is_empty(), "no read waits for barrier {context}");
             assert!(*context <= self.newest(), "barrier {context} is ahead of its counter");

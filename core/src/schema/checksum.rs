@@ -128,7 +128,8 @@ impl Checksum {
         if self == named {
             return Ok(());
         }
-        let (found, expected) = (self.records, named.records);
+        let found = self.records;
+        let expected = named.records;
         Err(missing(format!("of {expected} records written last, {found} are there")))
     }
 }

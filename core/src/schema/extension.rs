@@ -33,7 +33,8 @@ pub(crate) fn row(name: &'static str, value: &impl Message) -> Write {
 pub(crate) fn request(name: &str, value: &impl Message, member: &Member) -> InternalRaftRequest {
     let bytes: String = value.encode_to_vec().iter().map(|it| format!(" {it:02x}")).collect();
     let header = RequestHeader { username: format!("{name}{bytes}"), ..<_>::default() };
-    let (name, client_urls) = (member.name.clone(), member.client_ur_ls.clone());
+    let name = member.name.clone();
+    let client_urls = member.client_ur_ls.clone();
     let member_attributes = Some(Attributes { name, client_urls });
     let set = ClusterMemberAttrSetRequest { member_id: member.id, member_attributes };
     InternalRaftRequest {

@@ -42,7 +42,8 @@ pub fn stripped_rows(snapshot: &dyn StateRead) -> Result<Vec<Write>, StorageFaul
         if load(value).next().is_some()
             && let Ok(lease) = leasepb::Lease::decode(value.clone())
         {
-            let (key, value) = (Bytes::copy_from_slice(key), Some(lease.encode_to_vec().into()));
+            let key = Bytes::copy_from_slice(key);
+            let value = Some(lease.encode_to_vec().into());
             rows.push(Write { table: Table::Lease, key, value });
         }
         ControlFlow::Continue(())

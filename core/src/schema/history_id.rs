@@ -48,8 +48,8 @@ impl HistoryId {
         let &[first_revision, first_entry] = row.as_chunks::<8>().0 else {
             return Ok(Self::default());
         };
-        let (first_revision, first_entry) =
-            (u64::from_be_bytes(first_revision), u64::from_be_bytes(first_entry));
+        let first_revision = u64::from_be_bytes(first_revision);
+        let first_entry = u64::from_be_bytes(first_entry);
         Ok(Self { first_revision, first_entry })
     }
 
@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn history_id_round_trips() {
-        let (mut rows, id) = (Rows::default(), HistoryId { first_revision: 5, first_entry: 8 });
+        let mut rows = Rows::default();
+        let id = HistoryId { first_revision: 5, first_entry: 8 };
         assert_eq!(HistoryId::load(&rows), Ok(HistoryId::default()));
         rows.write(&[id.row()]);
         assert_eq!(HistoryId::load(&rows), Ok(id));

@@ -139,7 +139,8 @@ pub(crate) fn visit_row(
     visit: &mut dyn FnMut(&KeyMetadata<'_>) -> Result<(), StorageFault>,
 ) -> Result<RevisionKey, StorageFault> {
     let first = RowKey::parse(first)?.at;
-    let (mut before, mut rest) = (first.main, metadata_table);
+    let mut before = first.main;
+    let mut rest = metadata_table;
     while !rest.is_empty() {
         let at = decode_revision(&mut before, &mut rest)?;
         let version = decode_number(&mut rest)?.wrapping_sub(1);
@@ -159,7 +160,8 @@ pub(crate) fn visit_row(
 
 /// Encodes row `number`, which lists removed records, oldest first.
 pub(crate) fn encode_gone(number: u64, gone: impl IntoIterator<Item = RevisionKey>) -> Write {
-    let (mut before, mut bytes) = (0, Vec::new());
+    let mut before = 0;
+    let mut bytes = Vec::new();
     for at in gone {
         encode_revision(at, &mut before, &mut bytes);
     }
@@ -178,7 +180,8 @@ pub(crate) fn load_gone(
     gone: &mut Vec<RevisionKey>,
 ) -> Result<u64, StorageFault> {
     let number = key.strip_prefix(GONE).and_then(|number| number.try_into().ok());
-    let (mut before, mut rest) = (0, value);
+    let mut before = 0;
+    let mut rest = value;
     while !rest.is_empty() {
         gone.push(decode_revision(&mut before, &mut rest)?);
     }

@@ -137,7 +137,8 @@ mod tests {
 
     #[test]
     fn origin_round_trips_in_a_row_and_a_request_that_no_client_makes() {
-        let (mut rows, origin) = (Rows::default(), Origin::branch(Cause::Recovery, 7, 9, 1, 3));
+        let mut rows = Rows::default();
+        let origin = Origin::branch(Cause::Recovery, 7, 9, 1, 3);
         assert_eq!(Origin::load(&rows), Ok(Origin::default()));
         rows.write(&[origin.row()]);
         assert_eq!(Origin::load(&rows), Ok(origin));

@@ -120,7 +120,8 @@ mod tests {
         for key in texts(b'k') {
             for value in texts(b'v') {
                 for lease in [0, 1, 128, i64::MAX, -1] {
-                    let (key, value) = (key.clone(), value.clone());
+                    let key = key.clone();
+                    let value = value.clone();
                     let kv = KeyValue { key, value, lease, version: 3, ..KeyValue::default() };
                     assert_eq!(encode_put(kv.clone()).1, kv);
                 }

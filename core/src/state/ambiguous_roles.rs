@@ -17,7 +17,8 @@ pub(super) struct AmbiguousRoles {
 impl AmbiguousRoles {
     /// Returns a note for each role that has become ambiguous.
     pub(super) fn check(&mut self, facts: &Facts) -> Vec<Note> {
-        let (auth_store, rules) = (&facts.auth.auth_store, facts.apply_rules);
+        let auth_store = &facts.auth.auth_store;
+        let rules = facts.apply_rules;
         let now = (auth_store.revision(), rules);
         if core::mem::replace(&mut self.checked, now) == now {
             return Vec::new();
@@ -28,7 +29,8 @@ impl AmbiguousRoles {
     }
 
     pub(super) fn check_invariants(&self, facts: &Facts) {
-        let (auth_store, rules) = (&facts.auth.auth_store, facts.apply_rules);
+        let auth_store = &facts.auth.auth_store;
+        let rules = facts.apply_rules;
         let is_current = self.checked == (auth_store.revision(), rules)
             && auth_store.ambiguous_roles(rules).eq(&self.noted);
         assert!(is_current, "the ambiguous roles are outdated: {self:?}");

@@ -41,8 +41,8 @@ impl State {
         }
         let members = self.replicated.members.list();
         let Some(own) = members.iter().find(|it| it.id == self.config.member.get()) else { return };
-        let (id, mut request) =
-            (self.pending.next_id(), extension::request(meta::ROSTER, roster, own));
+        let id = self.pending.next_id();
+        let mut request = extension::request(meta::ROSTER, roster, own);
         request.header.get_or_insert_default().id = id.get();
         let fields = OwnFields { roster: Some(roster.clone()), ..OwnFields::default() };
         let _ = self.submit(id, fields.append_to(&request.encode_to_vec()), Waiter::Decision);
@@ -50,7 +50,8 @@ impl State {
 
     /// The number of learners that the autopilot has added. `--max-learners` does not count them.
     pub(super) fn count_spares(&self) -> usize {
-        let (members, roster) = (&self.replicated.members, &self.replicated.roster);
+        let members = &self.replicated.members;
+        let roster = &self.replicated.roster;
         let is_spare = |id: &MemberId| roster.contains(*id) && !members.is_voter(*id);
         members.ids().filter(is_spare).count()
     }

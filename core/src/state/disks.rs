@@ -178,8 +178,8 @@ impl State {
         let with_room = || voters.iter().filter(|member| self.disks.has_room(**member, own));
         let answers =
             |member: &&MemberId| **member == own || self.followers.active.contains(member);
-        let (has_quorum, would_have) =
-            (is_quorum(with_room().filter(answers).count()), is_quorum(with_room().count()));
+        let has_quorum = is_quorum(with_room().filter(answers).count());
+        let would_have = is_quorum(with_room().count());
         let is_any_low = self.disks.is_low || !self.disks.low.is_empty();
         if has_quorum || !is_any_low {
             self.disks.short_since = None;

@@ -66,7 +66,8 @@ impl State {
     }
 
     fn check_leadership(&self, timer: Timer) {
-        let (role, leases) = (self.role, &self.replicated.leases);
+        let role = self.role;
+        let leases = &self.replicated.leases;
         if leases.is_primary() {
             let term = self.replicated.progress.metadata.term;
             assert!(role.is_leader && term >= role.term, "{role:?} is primary in term {term}");
@@ -105,7 +106,8 @@ impl State {
             assert_eq!(has_user, has_keys, "a lease query keeps its user if it asks for keys");
             askers += usize::from(has_user);
         };
-        let (has_leader, is_sound) = (role.leader.is_some(), !self.integrity.is_fenced());
+        let has_leader = role.leader.is_some();
+        let is_sound = !self.integrity.is_fenced();
         let applied = is_sound.then_some(self.replicated.progress.metadata.index);
         read_queue.check_invariants(timer, has_leader, applied, |reader| {
             if let Reader::Local(token, question) = reader {
@@ -132,7 +134,8 @@ impl State {
 
     /// Checks that the newest view shows the present. Counts of requests may wait for the next one.
     fn check_view(&self) {
-        let (view, state) = (&*self.published_facts, &self.replicated);
+        let view = &*self.published_facts;
+        let state = &self.replicated;
         assert!(!self.applied_batch.has_new_view, "a view is due, but was not published");
         assert_eq!(
             (view.applied, view.role, view.is_fenced, view.is_single_member),
@@ -171,7 +174,9 @@ impl State {
 
     /// Checks the facts that are copied only when an entry changes them.
     fn check_shared_facts(&self) {
-        let (view, state, config) = (&*self.published_facts, &self.replicated, &self.config);
+        let view = &*self.published_facts;
+        let state = &self.replicated;
+        let config = &self.config;
         let members = &state.members;
         assert_eq!(view.members, members.list(), "the view is outdated in members");
         assert_eq!(view.removed, members.removed(), "the view is outdated in removed members");
@@ -194,7 +199,8 @@ impl State {
 
     /// Checks that everything applied is in the store, or on its way there.
     fn check_batches(&self) {
-        let (batch, kv) = (&self.applied_batch, &self.replicated.kv);
+        let batch = &self.applied_batch;
+        let kv = &self.replicated.kv;
         let AppliedBatch { has_applied, has_new_conf_state, has_new_facts, .. } = *batch;
         let has_news = has_applied || has_new_conf_state || has_new_facts;
         let has_rows = !batch.writes.is_empty() || batch.finished.is_some();

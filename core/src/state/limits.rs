@@ -38,7 +38,8 @@ impl State {
         if !is_current || !self.may_send_limits() || self.role.leader.is_none() {
             return;
         }
-        let (id, mut request) = (self.pending.next_id(), attributes(&self.config));
+        let id = self.pending.next_id();
+        let mut request = attributes(&self.config);
         request.header.get_or_insert_default().id = id.get();
         let fields = OwnFields { changed_limits: Some(limits), ..OwnFields::default() };
         let _ = self.submit(id, fields.append_to(&request.encode_to_vec()), Waiter::Upkeep);
@@ -46,7 +47,8 @@ impl State {
 
     /// Limits travel with this member's attributes, and must not publish those too early.
     fn may_send_limits(&self) -> bool {
-        let (config, members) = (&self.config, &self.replicated.members);
+        let config = &self.config;
+        let members = &self.replicated.members;
         config.knows_limits
             && !self.integrity.is_fenced()
             && members.has_published(config.member, &config.name, &config.client_urls)

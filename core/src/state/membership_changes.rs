@@ -87,7 +87,8 @@ impl Changes {
 
     /// Ends the change under way: it is applied, or will never be.
     pub(super) fn on_settled(&mut self) {
-        (self.proposed, self.proposed_by) = (None, None);
+        self.proposed = None;
+        self.proposed_by = None;
     }
 
     /// Forgets all changes when leadership or term changes; the requesters find out themselves.
@@ -96,7 +97,8 @@ impl Changes {
     }
 
     pub(super) fn check_invariants(&self, state: &State) {
-        let (waiting, proposed) = (self.waiting.len(), self.proposed);
+        let waiting = self.waiting.len();
+        let proposed = self.proposed;
         assert!(waiting <= CHANGES_WAITING_MAX, "{waiting} membership changes wait");
         assert!(
             self.is_idle() || state.role.is_leader,
@@ -289,7 +291,8 @@ impl State {
 
     /// Answers clients whose transfer has succeeded or timed out.
     pub(super) fn settle_transfers(&mut self) {
-        let (leader, now) = (self.role.leader, self.now);
+        let leader = self.role.leader;
+        let now = self.now;
         for transfer in core::mem::take(&mut self.transfers) {
             if leader == Some(transfer.to) {
                 let response = Response::MoveLeader(pb::MoveLeaderResponse::default());

@@ -138,7 +138,8 @@ impl State {
         }
         let sync = is_sync_due.then(|| progress.metadata.clone());
         self.batches += 1;
-        let (epoch, number) = (self.epoch, self.batches);
+        let epoch = self.epoch;
+        let number = self.batches;
         self.batches_in_flight.push_back(BatchInFlight { number, revision, sync, finished });
         let batch = Batch { epoch, number, index, writes, sync: is_sync_due };
         self.outputs.push_back(StateOutput::Store(batch));
@@ -190,7 +191,8 @@ impl State {
             counters: Counters { barriers_slow: self.read_queue.retries(), ..self.counters },
             ..self.facts.clone()
         };
-        let (had_watchers, has_watchers) = (self.published_facts.watchers > 0, facts.watchers > 0);
+        let had_watchers = self.published_facts.watchers > 0;
+        let has_watchers = facts.watchers > 0;
         if had_watchers != has_watchers && !self.config.append_delay.is_zero() {
             self.tell_replica(ToReplica::Watched { has_watchers });
         }
@@ -208,7 +210,8 @@ impl State {
 
     /// Copies rarely changing facts out of the replicated state, so that views can share them.
     fn refresh_facts(&mut self) {
-        let (config, members) = (&self.config, &self.replicated.members);
+        let config = &self.config;
+        let members = &self.replicated.members;
         let is_published = members.has_published(config.member, &config.name, &config.client_urls);
         let was_published = self.facts.is_published;
         let published = members.published();

@@ -51,7 +51,8 @@ impl State {
     }
 
     fn compact_old(&mut self) {
-        let (kv, may_ask) = (&self.replicated.kv, self.role.is_leader);
+        let kv = &self.replicated.kv;
+        let may_ask = self.role.is_leader;
         let target = self.compactor.poll(self.now, kv.revision(), kv.compacted(), may_ask);
         if let Some(target) = target {
             let compaction = pb::CompactionRequest { revision: target.get(), physical: false };

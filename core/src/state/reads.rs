@@ -70,7 +70,8 @@ impl State {
     fn release(&mut self, reader: Reader) {
         let question = match &reader {
             Reader::Client(token) => {
-                let (token, result) = (*token, Ok(self.newest_view()));
+                let token = *token;
+                let result = Ok(self.newest_view());
                 return self.outputs.push_back(StateOutput::ReadReady { token, result });
             }
             Reader::Downgrade(token, command) => return self.consider_downgrade(*token, *command),

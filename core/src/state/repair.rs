@@ -248,7 +248,8 @@ impl State {
             }
             Verdict::Split if self.replicated.alarms.has(MemberId(0), AlarmType::Corrupt) => {}
             Verdict::Split => {
-                let (raise, nobody) = (AlarmAction::Activate, MemberId(0));
+                let raise = AlarmAction::Activate;
+                let nobody = MemberId(0);
                 self.propose_alarm(raise, nobody, AlarmType::Corrupt, Waiter::Decision);
             }
         }

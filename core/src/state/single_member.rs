@@ -34,7 +34,8 @@ impl SingleMember {
     pub(super) fn check_invariants(&self, state: &State) {
         let is_leaders = self.reached.is_none() || state.role.is_leader;
         assert!(is_leaders, "a follower counts on a barrier that it reached as leader");
-        let (before, newest) = (self.before, state.read_queue.newest());
+        let before = self.before;
+        let newest = state.read_queue.newest();
         let is_later = before < newest || before == newest && self.reached.is_none();
         assert!(is_later, "a barrier after {before} counts, but the newest is {newest}");
     }

@@ -72,7 +72,9 @@ pub fn struck() -> u64 {
 /// A name's number (FNV-1a).
 #[must_use]
 pub const fn number(name: &str) -> u64 {
-    let (bytes, mut hash, mut n) = (name.as_bytes(), 0xcbf2_9ce4_8422_2325_u64, 0);
+    let bytes = name.as_bytes();
+    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
+    let mut n = 0;
     while n < bytes.len() {
         hash = (hash ^ bytes[n] as u64).wrapping_mul(0x0100_0000_01b3);
         n += 1;

@@ -103,7 +103,8 @@ impl AnswerReads {
             return Ok(result);
         }
         crate::probe!("response read after its entry was applied");
-        let (view, request) = (view.clone(), request.clone());
+        let view = view.clone();
+        let request = request.clone();
         self.deferred.push(DeferredRead { place, view, request });
         Ok(RangeResult::default())
     }
@@ -184,7 +185,9 @@ impl Completion<'_> {
 
     fn fill_range(&mut self, answer: &mut pb::RangeResponse) -> Result<(), ReadError> {
         if let Some(RangeResult { kvs, more, count }) = self.next()? {
-            (answer.kvs, answer.more, answer.count) = (kvs, more, count);
+            answer.kvs = kvs;
+            answer.more = more;
+            answer.count = count;
         }
         Ok(())
     }

@@ -52,7 +52,8 @@ fn choose_into(
 pub(crate) fn holds(view: &KvView, compare: &pb::Compare) -> Result<bool, StorageFault> {
     let target = CompareTarget::try_from(compare.target).ok();
     let needs_record = matches!(target, Some(CompareTarget::Value | CompareTarget::Lease));
-    let (mut is_any, mut fault) = (false, None);
+    let mut is_any = false;
+    let mut fault = None;
     let keys = KeyRange::parse(&compare.key, &compare.range_end);
     let flow = view.visit(&keys, &mut |key, version| {
         is_any = true;

@@ -110,7 +110,8 @@ pub(super) fn header(view: &KvView) -> Option<pb::ResponseHeader> {
 
 /// Returns the range request that reads what a deletion removes.
 pub(super) fn previous_kvs(request: &pb::DeleteRangeRequest) -> pb::RangeRequest {
-    let (key, range_end) = (request.key.clone(), request.range_end.clone());
+    let key = request.key.clone();
+    let range_end = request.range_end.clone();
     pb::RangeRequest { key, range_end, ..pb::RangeRequest::default() }
 }
 

@@ -21,7 +21,8 @@ pub(crate) fn keys_read_by_txn(view: &KvView, txn: &pb::TxnRequest) -> u64 {
 }
 
 fn keys_compared(view: &KvView, compare: &pb::Compare) -> u64 {
-    let (key, range_end) = (compare.key.clone(), compare.range_end.clone());
+    let key = compare.key.clone();
+    let range_end = compare.range_end.clone();
     let range = pb::RangeRequest { key, range_end, ..pb::RangeRequest::default() };
     let target = CompareTarget::try_from(compare.target);
     let needs_records = matches!(target, Ok(CompareTarget::Value | CompareTarget::Lease));

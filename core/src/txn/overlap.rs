@@ -36,8 +36,8 @@ fn check_open_branch(branch: &[pb::RequestOp]) -> Result<OpenRange<'_>, Refusal>
             }
             Some(Request::RequestPut(put)) => (None, Some(&*put.key)),
             Some(Request::RequestTxn(nested)) => {
-                let (success, failure) =
-                    (check_open_branch(&nested.success)?, check_open_branch(&nested.failure)?);
+                let success = check_open_branch(&nested.success)?;
+                let failure = check_open_branch(&nested.failure)?;
                 (least(success.0, failure.0), success.1.max(failure.1))
             }
             _ => (None, None),
@@ -119,7 +119,8 @@ impl<'a> Deletes<'a> {
         if end <= start {
             return;
         }
-        let (mut start, mut end) = (start, end);
+        let mut start = start;
+        let mut end = end;
         if let Some((before, its_end)) = self.spans.range(..=start).next_back()
             && *its_end >= start
         {

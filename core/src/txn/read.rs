@@ -67,7 +67,8 @@ impl ReadTxn {
 
 /// Answers a read-only transaction.
 pub fn read_txn(view: &KvView, request: &pb::TxnRequest) -> Result<pb::TxnResponse, ReadError> {
-    let (mut txn, mut responses) = (ReadTxn::default(), Vec::new());
+    let mut txn = ReadTxn::default();
+    let mut responses = Vec::new();
     loop {
         match txn.step(view, request, &mut |_| Ok(()))? {
             ReadStep::Compared => {}

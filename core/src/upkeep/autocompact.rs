@@ -113,7 +113,8 @@ impl AutoCompactor {
         age: Duration,
     ) -> Option<Revision> {
         if let Some((at, _)) = self.asked.take_if(|(_, target)| compacted >= *target) {
-            (self.cut_at, self.has_cut) = (at, true);
+            self.cut_at = at;
+            self.has_cut = true;
         }
         let interval = if self.has_cut { age.min(INTERVAL_MAX) } else { age };
         let oldest = self.samples.front().copied().filter(|_| now.since(self.cut_at) >= interval);
@@ -170,7 +171,9 @@ mod tests {
 
     /// Returns each requested compaction, with one revision a minute; all of them succeed.
     fn run(minutes: u64, until: u64) -> Vec<(u64, i64)> {
-        let (mut compactor, mut compacted, mut asked) = (periodic(minutes), NEVER, Vec::new());
+        let mut compactor = periodic(minutes);
+        let mut compacted = NEVER;
+        let mut asked = Vec::new();
         for minute in 1..=until {
             let revision = Revision(1 + minute as i64);
             if let Some(target) = compactor.poll(at(minute), revision, compacted, true) {
@@ -216,7 +219,8 @@ mod tests {
         let second = AutoCompaction::Periodic(Duration::from_secs(1));
         let mut compactor = in_mode(second);
         let asks = |look: &u32| {
-            let (now, revision) = (Time::ZERO + PACE_MIN * *look, Revision((*look).into()));
+            let now = Time::ZERO + PACE_MIN * *look;
+            let revision = Revision((*look).into());
             compactor.poll(now, revision, NEVER, true).is_some()
         };
         assert_eq!((1..=120).filter(asks).collect::<Vec<_>>(), [10, 60, 110]);
@@ -226,7 +230,8 @@ mod tests {
     fn follower_samples_revisions_and_compacts_once_it_leads() {
         let mut compactor = periodic(60);
         for look in 1..=12 {
-            let (now, revision) = (at(6 * look), Revision(10 * look as i64));
+            let now = at(6 * look);
+            let revision = Revision(10 * look as i64);
             assert_eq!(compactor.poll(now, revision, NEVER, false), None);
         }
         assert_eq!(compactor.poll(at(78), Revision(200), NEVER, true), Some(Revision(20)));

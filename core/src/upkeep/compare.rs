@@ -86,11 +86,13 @@ impl DigestHistory {
     pub(crate) fn check_invariants(&self, applied: DigestAt) {
         let Self { recent, samples } = self;
         assert_eq!(recent.back(), Some(&applied), "the newest digest is not that of the state");
-        let (first, last) = (recent[0].0.get(), applied.0.get());
+        let first = recent[0].0.get();
+        let last = applied.0.get();
         let is_whole = first + recent.len() as u64 == last + 1 && recent.len() <= RECENT_MAX;
         assert!(is_whole, "{} digests are kept of the entries {first} to {last}", recent.len());
         assert!(samples.len() <= SAMPLES_MAX, "{} samples of digests are kept", samples.len());
-        let (due, sampled) = (last - last % SAMPLE_EVERY, samples.back().map(|it| it.0.get()));
+        let due = last - last % SAMPLE_EVERY;
+        let sampled = samples.back().map(|it| it.0.get());
         let is_sampled = sampled.map_or(due < first, |index| index == due);
         assert!(is_sampled, "the newest sample of digests is of entry {sampled:?}, not {due}");
     }
@@ -274,7 +276,8 @@ mod tests {
     #[test]
     fn wrong_leader_finds_the_majority_at_any_rate_of_writes() {
         for per_second in [2, 10, 40, 300, 5_000, 50_000] {
-            let (mut sound, mut comparison) = (DigestHistory::default(), Comparison::default());
+            let mut sound = DigestHistory::default();
+            let mut comparison = Comparison::default();
             let mut indexes = 70_001..;
             // The followers report in turn, half a second apart.
             let mut verdicts = (0..).zip([B, C].repeat(10)).map(|(turn, from)| {

@@ -115,7 +115,8 @@ impl KeyAccess {
 
     /// The prefix that all its keys have.
     pub fn prefix(&self) -> &[u8] {
-        let (key, end) = (&self.key[..], &self.range_end[..]);
+        let key = &self.key[..];
+        let end = &self.range_end[..];
         let common = shared(key, end);
         match (end, &key[common..], &end[common..]) {
             ([], ..) => key,
@@ -256,7 +257,8 @@ impl Demand {
 
 /// The put itself reports a record that cannot be read.
 fn record_bytes(kv: &KvView, key: &Bytes) -> Option<u64> {
-    let (version, mut bytes) = (kv.version_of(key)?, None);
+    let version = kv.version_of(key)?;
+    let mut bytes = None;
     let visited = kv.visit_sizes(key, (key, version.at), &mut |record| {
         bytes = Some(record.bytes);
         ControlFlow::Break(())

@@ -93,7 +93,8 @@ impl Meter {
         self.calls.is_some() || self.bytes.is_some()
     }
 
-    /// `key_accesses` are empty for a call that its user may not make, so that no prefix pays for it.
+    /// `key_accesses` are empty for a call that its user may not make, so that no prefix pays for
+    /// it.
     pub(super) fn concerns(&self, client: &Client, key_accesses: &[KeyAccess]) -> bool {
         let Limit { user, address, prefix, .. } = &self.limit;
         let is_inside = self.network.zip(client.address).is_some_and(|(net, it)| net.contains(it));
@@ -121,7 +122,8 @@ impl Meter {
     }
 
     fn exceeded_stored_bytes(&self, facts: &Facts, demand: &Demand) -> Option<u64> {
-        let (most, prefix) = (self.limit.stored_bytes?, self.limit.prefix());
+        let most = self.limit.stored_bytes?;
+        let prefix = self.limit.prefix();
         let added = demand.put_bytes(prefix);
         let stored = facts.stored_bytes(prefix) + self.pending.put_bytes;
         (added > 0 && stored + added > most).then_some(most)
@@ -165,7 +167,8 @@ impl Meter {
         ];
         let shortages = needs.into_iter().filter_map(|(rate, unit, expected, least, pending)| {
             let rate = rate?;
-            let (mut expected_wait, mut shortest_wait) = (Duration::MAX, Duration::MAX);
+            let mut expected_wait = Duration::MAX;
+            let mut shortest_wait = Duration::MAX;
             if rate.per_second > 0 {
                 expected_wait = Some(rate.wait(now, expected)).filter(|it| !it.is_zero())?;
                 shortest_wait = rate.wait(now, least).saturating_sub(rate.cost(pending));

@@ -73,7 +73,8 @@ impl<const PARTS: usize> PrefixUses<PARTS> {
         let Self { bytes, mut uses } = core::mem::take(self);
         uses.sort_unstable_by_key(|(place, _)| &bytes[place.clone()]);
         let (Some(first), Some(last)) = (uses.first(), uses.last()) else { return };
-        let (first, last) = (&bytes[first.0.clone()], &bytes[last.0.clone()]);
+        let first = &bytes[first.0.clone()];
+        let last = &bytes[last.0.clone()];
         let slash = first[..shared(first, last)].iter().rposition(|it| *it == b'/');
         let root = &first[..slash.map_or(0, |place| place + 1)];
         let mut total = [0; 2];

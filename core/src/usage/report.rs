@@ -66,7 +66,8 @@ pub fn prefixes(
         depth: row.path.len() as u32 - 1,
         sizes: Some(sizes(row.figures)),
     });
-    let (total, revision) = (Some(sizes(total)), kv.revision().get());
+    let total = Some(sizes(total));
+    let revision = kv.revision().get();
     Ok(PrefixesResponse { total, rows: rows.collect(), revision, ..PrefixesResponse::default() })
 }
 
@@ -109,7 +110,9 @@ fn offer_children(
     writes: &[PrefixUse],
     candidates: &mut Candidates,
 ) -> Result<Figures, StorageFault> {
-    let (mut child, mut sums, mut total) = (Vec::new(), Figures::default(), Figures::default());
+    let mut child = Vec::new();
+    let mut sums = Figures::default();
+    let mut total = Figures::default();
     let mut offer = |child: &[u8], sums: Figures| {
         let is_leaf = !child.ends_with(b"/");
         if !is_leaf || sums[1] > 0 {
@@ -172,7 +175,8 @@ impl Candidates {
 fn choose(mut rows: Vec<Row>, total: Figures, rows_max: usize) -> Vec<Row> {
     let total = total.map(|total| total.max(TOTAL_MIN));
     rows.sort_by(|a, b| a.name.cmp(&b.name));
-    let (mut containing, mut ranked) = (Vec::<usize>::new(), Vec::new());
+    let mut containing = Vec::<usize>::new();
+    let mut ranked = Vec::new();
     for (place, row) in rows.iter().enumerate() {
         containing.retain(|it| !rows[*it].is_leaf && row.name.starts_with(&rows[*it].name));
         let largest = (0..RANKED).map(|it| share(row.figures[it], total[it])).fold(0, u64::max);
@@ -185,7 +189,8 @@ fn choose(mut rows: Vec<Row>, total: Figures, rows_max: usize) -> Vec<Row> {
             let parent = parent.map(|it| (rows[it].path.clone(), rows[it].priority));
             let (mut path, most) = parent.unwrap_or((Vec::new(), u64::MAX));
             path.push(rank);
-            (rows[place].path, rows[place].priority) = (path, most.min(largest / rank));
+            rows[place].path = path;
+            rows[place].priority = most.min(largest / rank);
         }
     }
     rows.sort_by(|a, b| b.priority.cmp(&a.priority).then_with(|| a.path.cmp(&b.path)));

@@ -51,7 +51,8 @@ impl Demand {
     /// Describes a transaction. One that deletes, and otherwise only reads single keys, is a
     /// deletion: Kubernetes and elections delete in that way.
     pub fn of_txn(txn: &pb::TxnRequest) -> Self {
-        let (mut key_accesses, mut nested) = (Vec::new(), Vec::new());
+        let mut key_accesses = Vec::new();
+        let mut nested = Vec::new();
         collect(txn, None, &mut key_accesses, &mut nested);
         let deletes = |key_access: &KeyAccess| key_access.access == Access::Delete;
         let reads_one = |key_access: &KeyAccess| {
@@ -86,7 +87,8 @@ impl Demand {
             answers.push(part.map(|part| (part.succeeded, &part.parts[..])));
         }
         for key_access in self.key_accesses.iter_mut() {
-            let (place, answer) = (key_access.place, answer_of(&answers, key_access.place.txn));
+            let place = key_access.place;
+            let answer = answer_of(&answers, key_access.place.txn);
             key_access.is_skipped = !answer.is_some_and(|(succeeded, _)| place.runs(succeeded));
             key_access.read_bytes =
                 answer.and_then(|it| place.part_in(it)).map_or(0, |it| it.bytes);

@@ -114,7 +114,8 @@ impl Hub {
 
     fn send_slice(&mut self, slot: Slot, slice: Slice) {
         let Some(watcher) = self.watchers.get_mut(slot) else { return };
-        let (id, stream) = (watcher.id, watcher.stream);
+        let id = watcher.id;
+        let stream = watcher.stream;
         watcher.next = slice.reached;
         watcher.scans_left = slice.scans_left;
         if slice.reached > self.revision {
@@ -136,7 +137,8 @@ impl Hub {
         let Some(watcher) = self.watchers.get_mut(slot) else { return };
         crate::probe!("watch canceled by a compaction");
         watcher.sync_state = SyncState::Canceled;
-        let (stream, id) = (watcher.stream, watcher.id);
+        let stream = watcher.stream;
+        let id = watcher.id;
         let frame = self.header.compacted(id, compacted);
         self.push(stream, frame);
     }

@@ -131,7 +131,8 @@ impl HistoryCache {
 
     /// `behind` is the number of watchers that catch up to `revision`.
     pub(super) fn check_invariants(&self, revision: Revision, behind: usize) {
-        let (count, pace) = (self.slices.len(), self.pace);
+        let count = self.slices.len();
+        let pace = self.pace;
         let count_max = if behind == 0 { 0 } else { self.slices_max };
         assert!(count <= count_max, "{count} slices of history are kept for {behind} watchers");
         assert!((1..=CATCH_UP_REVISIONS_MAX).contains(&pace), "slices get {pace} records");

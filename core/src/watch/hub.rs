@@ -293,7 +293,9 @@ impl Hub {
 
     /// Registers a new watcher.
     fn register(&mut self, now: Time, watcher: Watcher) {
-        let (id, stream, next) = (watcher.id, watcher.stream, watcher.next);
+        let id = watcher.id;
+        let stream = watcher.stream;
+        let next = watcher.next;
         let wants_progress = watcher.options.progress;
         let slot = self.watchers.insert(watcher);
         let Some(open) = self.streams.get_mut(&stream) else { return };
@@ -375,7 +377,8 @@ impl Hub {
     /// Sends one response of a watch, in fragments if it asked for them.
     pub(super) fn push_response(&mut self, slot: Slot, response: WatchResponse) {
         let Some(watcher) = self.watchers.get_mut(slot) else { return };
-        let (stream, fragment) = (watcher.stream, watcher.options.fragment);
+        let stream = watcher.stream;
+        let fragment = watcher.options.fragment;
         watcher.is_idle = false;
         if !fragment {
             return self.push(stream, response);

@@ -71,14 +71,17 @@ impl Intervals {
 
     /// `visit` gets each watcher with its range.
     pub(super) fn check_invariants(&self, visit: &mut dyn FnMut(&Bytes, &End, Slot)) {
-        let (mut above, mut next, mut before) = (alloc::vec![], self.root.as_deref(), None);
+        let mut above = alloc::vec![];
+        let mut next = self.root.as_deref();
+        let mut before = None;
         loop {
             above.extend(core::iter::successors(next, |node| node.left.as_deref()));
             let Some(node) = above.pop() else { return };
             let range = (&node.start, &node.end);
             assert!(before.replace(range) < Some(range), "watched range {range:?} is out of order");
             assert!(!node.slots.is_empty(), "watched range {range:?} has no watcher");
-            let (left, right) = (height(&node.left), height(&node.right));
+            let left = height(&node.left);
+            let right = height(&node.right);
             let is_balanced = node.height == 1 + left.max(right) && left.abs_diff(right) <= 1;
             assert!(is_balanced, "a range of height {} is above {left} and {right}", node.height);
             let below = node.left.iter().chain(&node.right).map(|child| &child.reach);
@@ -162,7 +165,8 @@ fn height(link: &Link) -> u32 {
 
 /// Restores a node's height, reach and balance after a child changed height by one.
 fn balance(mut node: Box<Node>) -> Box<Node> {
-    let (left, right) = (height(&node.left), height(&node.right));
+    let left = height(&node.left);
+    let right = height(&node.right);
     if left > right + 1 {
         node.left = node.left.take().map(|child| {
             if height(&child.right) > height(&child.left) { turn_left(child) } else { child }

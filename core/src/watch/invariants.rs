@@ -75,7 +75,9 @@ impl Hub {
     }
 
     fn check_watchers(&self, id: StreamId, stream: &Stream) {
-        let (mut synced, mut behind, mut notified) = (0, 0, 0);
+        let mut synced = 0;
+        let mut behind = 0;
+        let mut notified = 0;
         for (&watch, &slot) in &stream.ids {
             let found = self.watchers.get(slot).filter(|it| (it.stream, it.id) == (id, watch));
             let Some(watcher) = found else {
@@ -120,7 +122,8 @@ impl Hub {
             "stream {id} is never sent away"
         );
 
-        let (tick, notified) = (stream.tick, stream.notified);
+        let tick = stream.tick;
+        let notified = stream.notified;
         assert_eq!(tick.is_some(), notified > 0, "{notified} watches want progress at {tick:?}");
         if let Some(at) = tick {
             assert!(self.ticks.contains(&(at, id)), "stream {id} has no progress timer at {at}");

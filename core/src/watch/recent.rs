@@ -73,8 +73,10 @@ impl Recent {
     /// records read. Stops after the revision that reaches [`CATCH_UP_BYTES_MAX`].
     pub(super) fn select(&self, from: Revision, keys: &KeyRange) -> (Vec<Event>, Revision, usize) {
         let first = self.changes.partition_point(|changes| changes.revision < from);
-        let (mut events, mut reached) = (Vec::new(), from);
-        let (mut records, mut bytes) = (0, 0);
+        let mut events = Vec::new();
+        let mut reached = from;
+        let mut records = 0;
+        let mut bytes = 0;
         for changes in self.changes.range(first..) {
             if bytes >= CATCH_UP_BYTES_MAX {
                 break;
@@ -92,11 +94,13 @@ impl Recent {
 
     /// `revision` is the last one that went through the hub.
     pub(super) fn check_invariants(&self, revision: Revision, now: Time) {
-        let (count, bytes) = (self.changes.len(), self.bytes);
+        let count = self.changes.len();
+        let bytes = self.bytes;
         let fits = count <= self.revisions_max && bytes <= RECENT_BYTES_MAX;
         assert!(fits, "{count} recent revisions of {bytes} bytes are kept");
         if let Some((first, last)) = self.changes.front().zip(self.changes.back()) {
-            let (first, last) = (first.revision, last.revision);
+            let first = first.revision;
+            let last = last.revision;
             let is_whole = last == revision && last.get() - first.get() + 1 == count as i64;
             assert!(is_whole, "at {revision}, {count} revisions from {first} to {last} are kept");
         }

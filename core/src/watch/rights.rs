@@ -50,7 +50,8 @@ impl Hub {
         let Some(watcher) = self.watchers.get_mut(slot) else { return false };
         let Some(reason) = watcher.revoked else { return false };
         watcher.sync_state = SyncState::Canceled;
-        let (stream, id) = (watcher.stream, watcher.id);
+        let stream = watcher.stream;
+        let id = watcher.id;
         let frame = self.header.revoked(id, reason, self.revision);
         self.push(stream, frame);
         true

@@ -224,7 +224,8 @@ impl Stream {
 
     pub(super) fn check_invariants(&self, id: StreamId) {
         let Self { credit, frames, held, messages, .. } = self;
-        let (granted, made) = (credit + held.len(), self.frames_max + frames.len());
+        let granted = credit + held.len();
+        let made = self.frames_max + frames.len();
         assert_eq!(granted, made, "the credit of stream {id} and its frames do not add up");
         let bytes: usize = held.iter().sum();
         assert_eq!(bytes, self.held_bytes, "stream {id} miscounts the bytes of its frames");
@@ -245,7 +246,9 @@ mod tests {
 
     #[test]
     fn queued_request_counts_its_keys_and_filters() {
-        let (key, range_end, filters) = ("abc".into(), "abd".into(), [0; 5].into());
+        let key = "abc".into();
+        let range_end = "abd".into();
+        let filters = [0; 5].into();
         let create = WatchCreateRequest { key, range_end, filters, ..Default::default() };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         assert_eq!(Message::Request(request, "".into()).bytes(), size_of::<Message>() + 26);

@@ -98,7 +98,8 @@ struct World {
 impl World {
     fn new(seed: u64) -> Self {
         let contenders = (0..CONTENDERS).map(|_| Contender::default()).collect();
-        let (member, seen) = (Scripted::led(), Seen::default());
+        let member = Scripted::led();
+        let seen = Seen::default();
         Self { rng: Rng::new(seed), member, contenders, leases: 0, seen }
     }
 
@@ -134,7 +135,8 @@ impl World {
             self.member.call(Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl: TTL })).unwrap();
             self.contenders[who].lease = id;
         }
-        let (name, lease) = (Bytes::from_static(b"n"), self.contenders[who].lease);
+        let name = Bytes::from_static(b"n");
+        let lease = self.contenders[who].lease;
         let value = Bytes::from(self.rng.below(3).to_string());
         let (procedure, step) = if self.rng.below(2) == 0 {
             let (lock, step) = Lock::begin(LockRequest { name, lease });

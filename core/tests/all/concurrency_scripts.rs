@@ -86,7 +86,8 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let (clients, held) = (BTreeMap::new(), BTreeSet::new());
+        let clients = BTreeMap::new();
+        let held = BTreeSet::new();
         Self { member: Scripted::led(), clients, held, told: String::new() }
     }
 
@@ -195,12 +196,16 @@ fn begin_lock(words: &[&str]) -> Begun {
 
 fn begin_election(words: &[&str]) -> Begun {
     let leader_key = |key: &str, rev: &str, lease: &str| {
-        let (key, rev, lease) = (text(key), number(rev), number(lease));
+        let key = text(key);
+        let rev = number(rev);
+        let lease = number(lease);
         (key != "-").then(|| epb::LeaderKey { key, rev, lease, name: Bytes::new() })
     };
     match words {
         ["campaign", name, lease, value] => {
-            let (name, lease, value) = (text(name), number(lease), text(value));
+            let name = text(name);
+            let lease = number(lease);
+            let value = text(value);
             once(Campaign::begin(epb::CampaignRequest { name, lease, value }))
         }
         ["leader", name] => once(leader(&epb::LeaderRequest { name: text(name) })),
@@ -209,7 +214,8 @@ fn begin_election(words: &[&str]) -> Begun {
             (Box::new(Many(procedure)), step.map(|news| news.words()))
         }
         ["proclaim", key, rev, lease, value] => {
-            let (leader, value) = (leader_key(key, rev, lease), text(value));
+            let leader = leader_key(key, rev, lease);
+            let value = text(value);
             once(Proclaim::begin(epb::ProclaimRequest { leader, value }))
         }
         ["resign", key, rev] => {
@@ -228,7 +234,8 @@ fn request(words: &[&str]) -> Request {
         ["put", pair, lease @ ..] => {
             let (key, value) = pair.split_once('=').unwrap();
             let lease = lease.first().map_or(0, |lease| number(lease));
-            let (key, value) = (text(key), text(value));
+            let key = text(key);
+            let value = text(value);
             Request::Put(pb::PutRequest { key, value, lease, ..Default::default() })
         }
         ["delete", key] => {
@@ -277,8 +284,10 @@ impl Words for lpb::UnlockResponse {
 impl Words for epb::CampaignResponse {
     fn words(&self) -> String {
         let leader = self.leader.as_ref().unwrap();
-        let (name, key) = (word(&leader.name), word(&leader.key));
-        let (rev, lease) = (leader.rev, leader.lease);
+        let name = word(&leader.name);
+        let key = word(&leader.key);
+        let rev = leader.rev;
+        let lease = leader.lease;
         format!("leads {name} with {key} created {rev}, lease {lease}, {}", at(&self.header))
     }
 }
@@ -298,7 +307,8 @@ impl Words for epb::ResignResponse {
 impl Words for epb::LeaderResponse {
     fn words(&self) -> String {
         let kv = self.kv.as_ref().unwrap();
-        let (key, value) = (word(&kv.key), word(&kv.value));
+        let key = word(&kv.key);
+        let value = word(&kv.value);
         let revisions = (kv.create_revision, kv.mod_revision);
         let header = at(&self.header);
         format!("{key}={value} (created {}, put {}), {header}", revisions.0, revisions.1)

@@ -58,7 +58,8 @@ fn failing_member_alone_is_unfit_until_its_fault_ends() {
 #[test]
 fn follower_that_is_not_heard_or_does_not_apply_is_unfit() {
     let (mut net, leader) = healthy(3);
-    let (mute, stuck) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let mute = leader % 3 + 1;
+    let stuck = (leader + 1) % 3 + 1;
     net.cut.insert((mute, leader));
     net.member(stuck).holds_applied = true;
     net.submit(leader, 1, "a");
@@ -165,7 +166,8 @@ fn write_from_before_a_pause_waits_until_its_caller_can_have_withdrawn_it() {
 fn member_whose_disk_hangs_passes_on_no_write_that_it_cannot_answer() {
     for is_leader in [false, true] {
         let (mut net, leader) = Net::led(3, |config| config.expires_proposals = true);
-        let (hung, other) = (if is_leader { leader } else { leader % 3 + 1 }, (leader + 1) % 3 + 1);
+        let hung = if is_leader { leader } else { leader % 3 + 1 };
+        let other = (leader + 1) % 3 + 1;
         net.member(hung).hangs = true;
         net.submit(leader, 1, "before");
         net.run(2);
@@ -186,7 +188,8 @@ fn late_put_takes_effect(delay_ms: u64, deadline_ms: Option<u64>, leader_knows: 
         Message::Raft(it) if it.r#type() == MessageType::MsgProp => Some(ms(delay_ms)),
         _ => Some(ms(1)),
     });
-    let (now, token) = (cluster.now(), Token(u64::MAX));
+    let now = cluster.now();
+    let token = Token(u64::MAX);
     let state = &mut cluster.member(IDS[1]).state;
     if let Some(deadline_ms) = deadline_ms {
         state.handle(now, StateInput::Deadline { token, at: now + ms(deadline_ms) });

@@ -21,7 +21,8 @@ pub(crate) const fn ms(count: u64) -> Duration {
 /// Starts a cluster whose first member leads, and has just sent a message.
 pub(crate) fn led(size: u64, adjust: impl Fn(&mut Config)) -> Cluster {
     let mut cluster = Cluster::new(size, |config| {
-        (config.stands_first, config.has_fast_failover) = (config.member == FIRST, true);
+        config.stands_first = config.member == FIRST;
+        config.has_fast_failover = true;
         adjust(config);
     });
     mend(&mut cluster);
@@ -76,7 +77,8 @@ fn tolerance_follows_both_timers() {
     for (heartbeat, election, took) in [(100, 1_000, 305), (500, 2_500, 1_505), (100, 5_000, 1_505)]
     {
         let mut cluster = led(3, |config| {
-            (config.heartbeat_interval, config.election_timeout) = (ms(heartbeat), ms(election));
+            config.heartbeat_interval = ms(heartbeat);
+            config.election_timeout = ms(election);
         });
         cluster.crash(FIRST);
         assert_eq!(time_to_replace(&mut cluster, FIRST), took);
@@ -132,7 +134,8 @@ fn etcd_is_not_replaced_early_by_members_that_have_forgotten_it() {
     let mut cluster = beside_etcd(3, &[FIRST]);
     cluster.isolate(FIRST);
     for id in [IDS[1], IDS[2]] {
-        let (now, news) = (cluster.now(), ReplicaInput::EtcdMembers { members: Vec::new() });
+        let now = cluster.now();
+        let news = ReplicaInput::EtcdMembers { members: Vec::new() };
         cluster.member(id).replica.handle(now, news);
     }
     assert!(time_to_replace(&mut cluster, FIRST) >= 900);
@@ -296,7 +299,8 @@ fn member_that_keeps_losing_leadership_gets_it_back_later_each_time() {
 fn waits_of_a_member_that_crashes(after: Duration, times: usize) -> Vec<u64> {
     let mut cluster = with_priorities([0, 0, 1]);
     let round = |_| {
-        let (begun, before) = (cluster.now(), term(&cluster));
+        let begun = cluster.now();
+        let before = term(&cluster);
         cluster.advance_until(ms(9_999_000), |it| (term(it) > before).then_some(())).unwrap();
         let waited = cluster.now().since(begun).as_secs();
         cluster.advance(after);
@@ -361,7 +365,8 @@ fn member_that_falls_silent_just_before_its_handover_stalls_no_write() {
 #[test]
 fn leader_that_stops_chooses_by_priority() {
     let mut cluster = with_priorities([5, -1, 0]);
-    let (now, stop) = (cluster.now(), ReplicaInput::TransferLeader { to: None, why: "a test" });
+    let now = cluster.now();
+    let stop = ReplicaInput::TransferLeader { to: None, why: "a test" };
     cluster.member(FIRST).replica.handle(now, stop);
     cluster.advance(ms(10));
     assert_eq!(cluster.leader(), Some(IDS[2]));
@@ -405,7 +410,8 @@ fn preferred_member_must_reach_all_voters_that_the_leader_hears() {
     let mut cluster = with_priorities([0, 0, 1]);
     for expected in [FIRST, IDS[2]] {
         for _ in 0..10 {
-            let (now, failure) = (cluster.now(), ReplicaInput::Unreachable { to: IDS[1] });
+            let now = cluster.now();
+            let failure = ReplicaInput::Unreachable { to: IDS[1] };
             cluster.member(IDS[2]).replica.handle(now, failure);
             cluster.advance(ms(4_000));
         }
@@ -421,13 +427,16 @@ fn hints_are_valid_with_ids_of_any_size() {
     let mut cluster = Cluster::new(0, |_| ());
     for (id, priority) in ids.into_iter().zip([i32::MIN, 0, i32::MAX]) {
         cluster.start(id, |config| {
-            (config.bootstrap, config.stands_first) = (ids.map(peer).into(), id == ids[0]);
-            (config.has_fast_failover, config.leader_priority) = (true, Some(priority));
+            config.bootstrap = ids.map(peer).into();
+            config.stands_first = id == ids[0];
+            config.has_fast_failover = true;
+            config.leader_priority = Some(priority);
         });
     }
     for _ in 0..10 {
         cluster.advance(ms(4_000));
-        let (now, failure) = (cluster.now(), ReplicaInput::Unreachable { to: ids[1] });
+        let now = cluster.now();
+        let failure = ReplicaInput::Unreachable { to: ids[1] };
         cluster.member(ids[2]).replica.handle(now, failure);
         assert_ne!(cluster.leader(), Some(ids[2]));
     }

@@ -38,7 +38,8 @@ fn tokens_and_streams_of_an_earlier_run_are_not_used_again() {
         let member = cluster.member(ONE);
         (member.read(), member.watch(Default::default()))
     };
-    let (first, second) = (call(), call());
+    let first = call();
+    let second = call();
     assert!(first.0 != second.0 && first.1 != second.1, "{first:?}");
 }
 

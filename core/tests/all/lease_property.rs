@@ -122,7 +122,8 @@ impl World {
     }
 
     fn attach(&mut self) {
-        let (id, key) = (self.some_lease(), Bytes::from(vec![b'a' + self.rng.below(26) as u8]));
+        let id = self.some_lease();
+        let key = Bytes::from(vec![b'a' + self.rng.below(26) as u8]);
         if self.rng.below(4) == 0 {
             self.lessor.detach(&key);
             self.leases.values_mut().for_each(|lease| {

@@ -27,7 +27,8 @@ fn backup_gets_every_entry_and_each_change_of_leadership() {
     for (id, terms) in [(first, &[None, Some(2), None][..]), (second, &[None, Some(3)])] {
         let member = cluster.member(id);
         let (changes, leads): (Vec<_>, Vec<_>) = member.outbox.backup.drain(..).unzip();
-        let (changes, facts) = (changes.concat(), member.view().facts());
+        let changes = changes.concat();
+        let facts = member.view().facts();
         assert!(changes.iter().map(|change| change.index).eq(1..=facts.applied.get()));
         assert!(changes.is_sorted_by(|one, next| one.digest == next.digest_before));
         assert_eq!(changes.last().unwrap().revision, 2);
@@ -51,7 +52,8 @@ fn history_and_timeline_are_equal_within_a_cluster_and_differ_between_foundings(
         assert_eq!(all, [all[0]; 3]);
         all[0]
     };
-    let ((history, timeline), (later_history, later_timeline)) = (found(1), found(2));
+    let (history, timeline) = found(1);
+    let (later_history, later_timeline) = found(2);
     assert!(history.differs(later_history) && timeline != later_timeline);
     assert_eq!(history.first_revision, 1);
 }
@@ -64,7 +66,8 @@ fn each_ambiguous_role_is_noted_once() {
         let add = pb::AuthRoleAddRequest { name: name.into() };
         state.commit_request(|it| it.auth_role_add = Some(add.into()));
         for count in 1..=15 {
-            let (key, range_end) = ("a".into(), format!("b{count}").into());
+            let key = "a".into();
+            let range_end = format!("b{count}").into();
             let perm = Some(Permission { key, range_end, ..Permission::default() });
             let grant = pb::AuthRoleGrantPermissionRequest { name: name.into(), perm };
             state.shell.outbox.notes.clear();

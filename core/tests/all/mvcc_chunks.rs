@@ -146,7 +146,8 @@ fn check_encoded(view: &KvView, request: &RangeRequest, whole: &RangeResponse) {
 /// split, cut by compactions and rebuilt at a start.
 #[test]
 fn cached_chunks_equal_fresh_reads() {
-    let (mut all_made, mut all_given) = (0, 0);
+    let mut all_made = 0;
+    let mut all_given = 0;
     for seed in 0..24 {
         let mut rng = Rng::new(seed);
         let mut below = |bound| rng.below(bound);
@@ -178,7 +179,8 @@ fn cached_chunks_equal_fresh_reads() {
             assert_eq!(read, view.range(&request).unwrap().kvs, "seed {seed}, turn {turn}");
         }
         let (made, given) = kv_store.memory.counts();
-        (all_made, all_given) = (all_made + made, all_given + given);
+        all_made = all_made + made;
+        all_given = all_given + given;
     }
     assert!(all_made > 500 && all_given > 1_000, "{all_made} made, {all_given} given again");
 }

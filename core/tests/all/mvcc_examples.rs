@@ -555,9 +555,11 @@ fn quiet_keys_are_found_without_a_scan_and_busy_ones_are_not() {
     }
     let view = kv_store.mvcc.view();
     let read = |from: &str, until: &str| {
-        let (records_max, bytes_max) = (1_000, usize::MAX);
+        let records_max = 1_000;
+        let bytes_max = usize::MAX;
         let span = Span { from: Revision(1), until: Revision(i64::MAX), records_max, bytes_max };
-        let (keys, mut events) = (KeyRange::Between(bytes(from), bytes(until)), 0);
+        let keys = KeyRange::Between(bytes(from), bytes(until));
+        let mut events = 0;
         let read = view.sparse_changes(span, &keys, &mut |_, _| events += 1).unwrap();
         read.map(|(next, cost)| (events, next.get(), cost))
     };
@@ -585,7 +587,8 @@ fn compacted_history_is_refused_and_its_last_revision_served() {
     let view = kv_store.mvcc.view();
     let mut seen = Vec::new();
     let mut tell = |from| {
-        let (records_max, bytes_max) = (9, usize::MAX);
+        let records_max = 9;
+        let bytes_max = usize::MAX;
         let span = Span { from: Revision(from), until: Revision(6), records_max, bytes_max };
         view.changes(span, &KeyRange::From(bytes("a")), &mut |revision, _| seen.push(revision))
     };

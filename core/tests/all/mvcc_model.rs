@@ -26,7 +26,8 @@ struct Model {
 
 impl Model {
     fn new(seed: u64) -> Self {
-        let (states, changes) = (vec![State::new(); 2], vec![Vec::new(); 2]);
+        let states = vec![State::new(); 2];
+        let changes = vec![Vec::new(); 2];
         Self { rng: Rng::new(seed), states, changes, compacted: -1 }
     }
 
@@ -56,7 +57,8 @@ impl Model {
         let ((), outcome) = kv_store.mutate(|writer| {
             for _ in 0..ops {
                 if self.rng.below(4) > 0 {
-                    let (key, value) = (self.key(), bytes(&format!("v{}", self.rng.below(1_000))));
+                    let key = self.key();
+                    let value = bytes(&format!("v{}", self.rng.below(1_000)));
                     let lease = LeaseId(self.rng.below(3) as i64);
                     writer.put(&key, &value, lease);
                     let before = state.get(&key);
@@ -151,7 +153,9 @@ impl Model {
         let bytes_max = usize::MAX;
         let span = Span { from: Revision(from), until: Revision(until), records_max, bytes_max };
         let next = view.changes(span, &keys, &mut |revision, event| told.push((revision, event)));
-        let (mut expected, mut looked_at, mut unseen) = (Vec::new(), 0, from);
+        let mut expected = Vec::new();
+        let mut looked_at = 0;
+        let mut unseen = from;
         for main in from..=until.min(self.revision()) {
             let events = &self.changes[main as usize];
             if looked_at >= records_max && !events.is_empty() {
@@ -168,13 +172,16 @@ impl Model {
 
     /// The index finds the same changes as a scan.
     fn ask_sparse_history(&mut self, view: &KvView, from: Revision, keys: &KeyRange) {
-        let (records_max, bytes_max) = (self.rng.below(60) as usize, self.rng.below(200) as usize);
+        let records_max = self.rng.below(60) as usize;
+        let bytes_max = self.rng.below(200) as usize;
         let span = Span { from, until: Revision(i64::MAX), records_max, bytes_max };
-        let (mut found, mut scanned) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut scanned = Vec::new();
         let read = view.sparse_changes(span, keys, &mut |at, event| found.push((at, event)));
         if let Some((next, _)) = read.unwrap() {
-            let (until, records_max, bytes_max) =
-                (Revision(next.get() - 1), usize::MAX, usize::MAX);
+            let until = Revision(next.get() - 1);
+            let records_max = usize::MAX;
+            let bytes_max = usize::MAX;
             assert!(from <= until && until.get() <= self.revision());
             let span = Span { from, until, records_max, bytes_max };
             view.changes(span, keys, &mut |at, event| scanned.push((at, event))).unwrap();
@@ -186,7 +193,8 @@ impl Model {
     fn ask_edge(&self, view: &KvView) {
         let Ok(edge) = usize::try_from(self.compacted) else { return };
         let at = Revision(self.compacted);
-        let (records_max, bytes_max) = (usize::MAX, usize::MAX);
+        let records_max = usize::MAX;
+        let bytes_max = usize::MAX;
         let span = Span { from: at, until: at, records_max, bytes_max };
         let mut told = Vec::new();
         let any = KeyRange::From(Bytes::new());
@@ -200,7 +208,8 @@ fn key_of(event: &Event) -> Bytes {
 }
 
 fn all(view: &KvView, revision: i64) -> Vec<KeyValue> {
-    let (key, range_end) = (bytes("\0"), bytes("\0"));
+    let key = bytes("\0");
+    let range_end = bytes("\0");
     view.range(&RangeRequest { key, range_end, revision, ..RangeRequest::default() }).unwrap().kvs
 }
 

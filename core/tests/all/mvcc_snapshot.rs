@@ -102,7 +102,8 @@ impl KvStore {
     }
 
     pub(crate) fn put(&mut self, key: &str, value: &str) -> Revision {
-        let (key, value) = (bytes(key), bytes(value));
+        let key = bytes(key);
+        let value = bytes(value);
         self.mutate(|writer| writer.put(&key, &value, LeaseId(0))).1.revision
     }
 

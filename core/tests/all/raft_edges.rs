@@ -90,7 +90,8 @@ fn member_that_waits_for_a_snapshot_lets_its_leader_commit() {
 #[test]
 fn proposal_forwarded_during_a_stalled_transfer_is_proposed_later() {
     let (mut net, leader) = Net::led(3, |_| {});
-    let (successor, writer) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let successor = leader % 3 + 1;
+    let writer = (leader + 1) % 3 + 1;
     let term = net.member(leader).role.term;
     net.cut.insert((leader, successor));
     net.handle(
@@ -261,7 +262,8 @@ fn commit_index_implied_by_two_conf_changes_is_persisted_first() {
     for place in [10, 14] {
         let data = ConfChange { node_id: 2, ..ConfChange::default() }.encode_to_vec().into();
         let entry = &mut log.entries[place];
-        (entry.kind, entry.data) = (EntryKind::ConfChange, data);
+        entry.kind = EntryKind::ConfChange;
+        entry.data = data;
     }
     let mut replica = open(10, log).unwrap();
     let all = outputs(&mut replica);
@@ -335,7 +337,8 @@ fn timers_have_names_and_wake_in_order() {
 /// A cluster of three, one of which runs etcd. Returns the leader and both followers.
 fn beside_etcd(is_led_by_etcd: bool) -> (Net, u64, u64, u64) {
     let (mut net, leader) = Net::led(3, |_| {});
-    let (one, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let one = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     let members = vec![MemberId(if is_led_by_etcd { leader } else { other })];
     for id in 1..=3 {
         net.handle(id, ReplicaInput::EtcdMembers { members: members.clone() });
@@ -423,7 +426,9 @@ fn pending_snapshot_request_is_not_sent_to_a_new_etcd_leader() {
         let (mut net, leader, ours, of_etcd) = beside_etcd(false);
         net.tell(ours, ToReplica::WantSnapshot);
         let term = net.member(ours).role.term.get() + 1;
-        let (r#type, from, to) = (kind as i32, of_etcd, ours);
+        let r#type = kind as i32;
+        let from = of_etcd;
+        let to = ours;
         net.inject(ours, raftpb::Message { r#type, from, to, term, ..Default::default() });
         net.persist(ours, 1);
         let sent = net.letters.iter().map(|it| (it.to, it.message.request_snapshot != 0));
@@ -541,9 +546,11 @@ fn members_after_late_change(
 ) -> ConfState {
     let peer = |id| Peer { id: MemberId(id), name: format!("m{id}"), peer_urls: Vec::new() };
     let mut config = Config::default();
-    (config.member, config.bootstrap) = (MemberId(2), [1, 2, 3].map(peer).into());
+    config.member = MemberId(2);
+    config.bootstrap = [1, 2, 3].map(peer).into();
     let opened = Replica::open(&config, Default::default(), LogContents::default(), Time(0));
-    let (mut replica, index) = (opened.expect("a new member"), LogIndex(4));
+    let mut replica = opened.expect("a new member");
+    let index = LogIndex(4);
     let from_leader = |kind: MessageType, message| {
         let message = raftpb::Message { r#type: kind as i32, from: 1, to: 2, term: 2, ..message };
         ReplicaInput::Peer { from: MemberId(1), message: Box::new(message) }
@@ -551,7 +558,8 @@ fn members_after_late_change(
     run_up_to(&mut replica, index);
 
     let change = ConfChange { r#type: kind as i32, node_id: 4, ..ConfChange::default() };
-    let (r#type, data) = (raftpb::EntryType::EntryConfChange as i32, change.encode_to_vec().into());
+    let r#type = raftpb::EntryType::EntryConfChange as i32;
+    let data = change.encode_to_vec().into();
     let entries = vec![raftpb::Entry { term: 2, index: 4, r#type, data }];
     let append =
         raftpb::Message { index: 3, log_term: 1, commit: 4, entries, ..Default::default() };

@@ -374,17 +374,21 @@ fn short_election_timeout_does_not_shorten_the_listening() {
 fn late_founder_applies_no_part_of_the_entries_that_add_the_founders() {
     let addition = |index| {
         let change = raftpb::ConfChange { node_id: index, ..raftpb::ConfChange::default() };
-        let (r#type, data) = (raftpb::EntryType::EntryConfChange.into(), change.encode_to_vec());
+        let r#type = raftpb::EntryType::EntryConfChange.into();
+        let data = change.encode_to_vec();
         raftpb::Entry { index, term: 1, r#type, data: data.into() }
     };
     let first_of_leader = raftpb::Entry { index: 4, term: 2, ..raftpb::Entry::default() };
     let mut net = Net::default();
     net.add(1, &[], |config| config.has_served = false);
     for entry in [addition(1), addition(2), addition(3), first_of_leader] {
-        let (index, usual) = (entry.index, raftpb::Message::default());
+        let index = entry.index;
+        let usual = raftpb::Message::default();
         let message = raftpb::Message { from: 2, to: 1, term: 2, commit: 4, ..usual };
-        let (r#type, log_term) = (MessageType::MsgApp.into(), u64::from(index > 1));
-        let (entries, heartbeat) = (vec![entry], message.clone());
+        let r#type = MessageType::MsgApp.into();
+        let log_term = u64::from(index > 1);
+        let entries = vec![entry];
+        let heartbeat = message.clone();
         net.inject(1, raftpb::Message { r#type, index: index - 1, log_term, entries, ..message });
         let r#type = MessageType::MsgHeartbeat.into();
         net.inject(1, raftpb::Message { r#type, commit: index, ..heartbeat });
@@ -405,7 +409,9 @@ fn emptied_founder_does_not_lead_by_the_entries_of_its_time_alone() {
         (0..4).for_each(|number| net.submit(1, number, vec![0; 1 << 20]));
         net.add(2, &[], |_| {});
         let data = raftpb::ConfChange { node_id: 2, ..<_>::default() }.encode_to_vec().into();
-        let (id, kind, in_term) = (RequestId(8), EntryKind::ConfChange, net.member(1).role.term);
+        let id = RequestId(8);
+        let kind = EntryKind::ConfChange;
+        let in_term = net.member(1).role.term;
         net.tell(1, ToReplica::Propose { id, data, kind, in_term, may_forward: false });
         net.run(10);
         net.submit(1, 9, "kept");

@@ -74,7 +74,8 @@ pub(crate) const TICK: Duration = Duration::from_millis(100);
 impl Net {
     /// Starts a new cluster of the members 1 to `size`.
     pub(crate) fn new(size: u64, adjust: impl Fn(&mut Config)) -> Self {
-        let (mut net, ids) = (Self::default(), Vec::from_iter(1..=size));
+        let mut net = Self::default();
+        let ids = Vec::from_iter(1..=size);
         ids.iter().for_each(|id| net.add(*id, &ids, &adjust));
         net
     }
@@ -98,7 +99,9 @@ impl Net {
         let mut config = Config::shipped();
         // Transcripts advance one member at a time, which the others would note.
         config.sends_clients_away = false;
-        (config.member, config.bootstrap, config.seed) = (MemberId(id), peers(bootstrap), 5);
+        config.member = MemberId(id);
+        config.bootstrap = peers(bootstrap);
+        config.seed = 5;
         adjust(&mut config);
         let member = Member {
             config,
@@ -171,7 +174,8 @@ impl Net {
 
     /// Gives a replica a message of the peer that the message names.
     pub(crate) fn inject(&mut self, to: u64, message: raftpb::Message) {
-        let (from, message) = (MemberId(message.from), Box::new(message));
+        let from = MemberId(message.from);
+        let message = Box::new(message);
         self.handle(to, ReplicaInput::Peer { from, message });
     }
 
@@ -187,7 +191,8 @@ impl Net {
     /// Proposes in the term the member announced last, without draining outputs.
     pub(crate) fn propose(&mut self, id: u64, request: u64, data: impl Into<Bytes>) {
         let in_term = self.member(id).role.term;
-        let (data, kind) = (data.into(), EntryKind::Normal);
+        let data = data.into();
+        let kind = EntryKind::Normal;
         let proposal =
             ToReplica::Propose { id: RequestId(request), data, kind, in_term, may_forward: true };
         self.feed(id, ReplicaInput::FromState(proposal));
@@ -251,7 +256,8 @@ impl Net {
                 self.letters.push_back(Letter { from: id, to, message: *message, snapshot: None });
             }
             ReplicaOutput::SendSnapshot { to: MemberId(to), announcement, .. } => {
-                let (message, snapshot) = (*announcement, Some(self.member(id).data.clone()));
+                let message = *announcement;
+                let snapshot = Some(self.member(id).data.clone());
                 self.letters.push_back(Letter { from: id, to, message, snapshot });
             }
             ReplicaOutput::Persist(batch) => self.member(id).pending.push_back(batch),

@@ -130,7 +130,8 @@ fn append_that_the_leader_has_not_sent_stops_nobody() {
         net.submit(from, 1, "first");
         net.run(3);
         let to = from % 3 + 1;
-        let (term, index) = (net.member(to).role.term.get(), net.member(to).applied.index.get());
+        let term = net.member(to).role.term.get();
+        let index = net.member(to).applied.index.get();
         let mut append = Message { from, to, term, index, log_term: term, ..Message::default() };
         append.set_type(MessageType::MsgApp);
         change(&mut append);

@@ -268,7 +268,8 @@ fn members_of_a_new_cluster_begin_though_they_may_have_served() {
         for id in 1..=walk.net.members.len() as u64 {
             walk.net.crash(id);
             let member = walk.net.member(id);
-            (member.durable, member.config.has_served) = (Durable::default(), true);
+            member.durable = Durable::default();
+            member.config.has_served = true;
             walk.net.start(id);
         }
         (0..1_000).for_each(|_| walk.step());
@@ -310,10 +311,12 @@ impl Truth {
             ReplicaOutput::ToState(ToState::CommitIndex { index }) => self.committed = index.get(),
             ReplicaOutput::Persist(batch) => {
                 if let Some(metadata) = &batch.snapshot {
-                    (self.last, self.last_term) = (metadata.index.get(), metadata.term.get());
+                    self.last = metadata.index.get();
+                    self.last_term = metadata.term.get();
                 }
                 if let Some(entry) = batch.entries.last() {
-                    (self.last, self.last_term) = (entry.index.get(), entry.term.get());
+                    self.last = entry.index.get();
+                    self.last_term = entry.term.get();
                 }
             }
             _ => {}

@@ -46,9 +46,11 @@ impl Scripted {
     /// Creates a member that knows no leader.
     pub(crate) fn with(adjust: impl FnOnce(&mut Config)) -> Self {
         let mut config = Config::default();
-        (config.member, config.name) = (MemberId(1), "a".into());
+        config.member = MemberId(1);
+        config.name = "a".into();
         adjust(&mut config);
-        let (disk, now) = (Disk::default(), Time(0));
+        let disk = Disk::default();
+        let now = Time(0);
         let state = State::open(&config, disk.store.clone(), now).unwrap();
         Self {
             shell: Shell::new(config.member, NoReplica, state, disk, now),

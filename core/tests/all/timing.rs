@@ -17,7 +17,8 @@ const LATENCY: Duration = Duration::from_millis(1);
 
 /// Returns a cluster of three that has been idle for a while, its leader, and both followers.
 fn start(seed: u64) -> (Cluster, [MemberId; 3]) {
-    let (mut cluster, mut rng) = (Cluster::new(3, |config| config.seed = seed), Rng::new(seed));
+    let mut cluster = Cluster::new(3, |config| config.seed = seed);
+    let mut rng = Rng::new(seed);
     cluster.set_route(|_| Some(LATENCY));
     // The clocks of real members do not tick in step.
     for id in 1..=3 {
@@ -31,7 +32,8 @@ fn start(seed: u64) -> (Cluster, [MemberId; 3]) {
 
 /// Returns the time until one of these members acknowledges a write. Each gets one at every tick.
 fn time_to_write(cluster: &mut Cluster, at: &[MemberId]) -> Duration {
-    let (begin, mut calls) = (cluster.now(), Vec::new());
+    let begin = cluster.now();
+    let mut calls = Vec::new();
     while cluster.now() < begin + 60 * ELECTION_TIMEOUT {
         let put = || Request::Put(pb::PutRequest { key: "k".into(), ..Default::default() });
         calls.extend(at.iter().map(|id| (*id, cluster.member(*id).request(put()))));
@@ -74,7 +76,8 @@ fn majority_that_can_talk_serves_writes_and_all_members_do_after_the_fault() {
     ];
     for (number, fault) in faults.into_iter().enumerate() {
         for seed in 0..10 {
-            let ((mut cluster, all), mut rng) = (start(seed), Rng::new(seed));
+            let (mut cluster, all) = start(seed);
+            let mut rng = Rng::new(seed);
             cluster.set_route(move |packet| fault(packet, all[0], all[1], rng.below(100)));
             for _ in 0..5 {
                 let gap = time_to_write(&mut cluster, &all);
@@ -144,7 +147,8 @@ fn leader_hands_over_within_a_few_round_trips() {
 #[test]
 fn lease_expires_after_its_ttl_and_within_an_election_timeout() {
     let (mut cluster, [_, follower, _]) = start(0);
-    let (ttl, begin) = (Duration::from_secs(10), cluster.now());
+    let ttl = Duration::from_secs(10);
+    let begin = cluster.now();
     cluster.call(follower, Request::LeaseGrant(pb::LeaseGrantRequest { id: 7, ttl: 10 })).unwrap();
     let put = pb::PutRequest { key: "k".into(), lease: 7, ..Default::default() };
     cluster.call(follower, Request::Put(put)).unwrap();

@@ -49,12 +49,14 @@ fn replay(script: &str, mut world: impl FnMut(&str) -> String) -> String {
 }
 
 fn first_difference(expected: &str, actual: &str) -> String {
-    let (mut wanted, mut got) = (expected.lines(), actual.lines());
+    let mut wanted = expected.lines();
+    let mut got = actual.lines();
     let mut command = "";
     for number in 1.. {
         let pair = (wanted.next(), got.next());
         if pair.0 != pair.1 {
-            let (wanted, got) = (pair.0.unwrap_or("(end)"), pair.1.unwrap_or("(end)"));
+            let wanted = pair.0.unwrap_or("(end)");
+            let got = pair.1.unwrap_or("(end)");
             return format!(
                 "line {number}, after `{command}`\n  expected: {wanted}\n  actual:   {got}"
             );

@@ -90,7 +90,8 @@ fn index_is_seldom_searched_for_keys_that_change_often() {
         member.step();
     }
     member.assert_all_seen_from(2);
-    let (searches, scans) = (member.store.searches.get(), member.store.reads.get());
+    let searches = member.store.searches.get();
+    let scans = member.store.reads.get();
     assert!(searches > 1 && 10 * searches < scans, "{searches} searches, {scans} scans");
 }
 

@@ -74,14 +74,16 @@ impl Memory {
             Some(value) => {
                 let create_revision = before.as_ref().map_or(revision, |kv| kv.create_revision);
                 let version = before.map_or(1, |kv| kv.version + 1);
-                let (key, value) = (key.clone(), value.clone());
+                let key = key.clone();
+                let value = value.clone();
                 let mod_revision = revision;
                 let kv = KeyValue { key, create_revision, mod_revision, version, value, lease: 0 };
                 (EventType::Put, kv)
             }
             None => {
                 before?;
-                let (key, mod_revision) = (key.clone(), revision);
+                let key = key.clone();
+                let mod_revision = revision;
                 (EventType::Delete, KeyValue { key, mod_revision, ..Default::default() })
             }
         };
@@ -121,7 +123,9 @@ impl History for Memory {
     ) -> Result<Revision, ReadError> {
         self.check_readable(span.from.get())?;
         self.reads.set(self.reads.get() + 1);
-        let (mut seen, mut bytes, mut last) = (0, 0, 0);
+        let mut seen = 0;
+        let mut bytes = 0;
+        let mut last = 0;
         for record in &self.records {
             let kv = record.kv.as_ref().unwrap();
             if !(span.from.get()..=span.until.get()).contains(&kv.mod_revision) {
@@ -131,7 +135,8 @@ impl History for Memory {
             if is_enough && kv.mod_revision != last {
                 return Ok(Revision(kv.mod_revision));
             }
-            (seen, last) = (seen + 1, kv.mod_revision);
+            seen = seen + 1;
+            last = kv.mod_revision;
             bytes += kv.key.len() + kv.value.len();
             if keys.contains(&kv.key) {
                 visit(Revision(kv.mod_revision), record.clone());

@@ -71,7 +71,8 @@ impl Member {
     fn put(&mut self, count: usize, value_bytes: usize) {
         let value = Bytes::from(vec![0; value_bytes]);
         for number in 0..count {
-            let (key, value) = ((number % 8).to_string().into(), value.clone());
+            let key = (number % 8).to_string().into();
+            let value = value.clone();
             let token =
                 self.shell().request(Request::Put(PutRequest { key, value, ..<_>::default() }));
             self.settle();

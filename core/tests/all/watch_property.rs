@@ -261,7 +261,8 @@ impl World {
         if self.rng.seed.is_multiple_of(3) {
             return;
         }
-        let (compacted, revision) = (self.memory.compacted().get(), self.revision());
+        let compacted = self.memory.compacted().get();
+        let revision = self.revision();
         let least = compacted.max(revision - 30).max(1);
         let target = least + self.rng.below((revision - least + 1) as u64) as i64;
         if target > compacted {

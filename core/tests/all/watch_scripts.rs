@@ -66,7 +66,8 @@ impl World {
             revision: Revision(1),
             tight_limits: TightLimits::default(),
         };
-        let (hub, memory) = (Hub::new(setup), Memory::new());
+        let hub = Hub::new(setup);
+        let memory = Memory::new();
         Self { hub, memory, now: Time::ZERO, stalled: BTreeSet::new(), user: Arc::default() }
     }
 

@@ -29,7 +29,8 @@ fn open(rows: impl StateRead + 'static, adjust: impl FnOnce(&mut Config)) -> Scr
     let mut member = Scripted::with(adjust);
     member.holds_store = true;
     member.reopen(Arc::new(rows));
-    let (key, range_end) = ("\0".into(), "\0".into());
+    let key = "\0".into();
+    let range_end = "\0".into();
     let all = pb::WatchCreateRequest { key, range_end, prev_kv: true, ..Default::default() };
     assert_eq!(member.shell.watch(all), STREAM);
     member.win_election();
@@ -99,7 +100,8 @@ impl Script {
         } else {
             vec![b'v'; self.rng.draws as usize % 9].into()
         };
-        let (key, prev_kv) = (self.key(), self.chance());
+        let key = self.key();
+        let prev_kv = self.chance();
         pb::PutRequest { key, value, prev_kv, ignore_value, ..pb::PutRequest::default() }
     }
 
@@ -143,7 +145,8 @@ impl Script {
 
 #[test]
 fn members_agree_whether_a_client_waits_or_not() {
-    let (mut deferred, mut answered) = (0, 0);
+    let mut deferred = 0;
+    let mut answered = 0;
     for seed in 0..60 {
         let mut script = Script { rng: Rng::new(seed) };
         let mut asked = open(Rows::default(), |_| ());
@@ -162,7 +165,8 @@ fn members_agree_whether_a_client_waits_or_not() {
             events.extend(take_events(&mut asked));
             take_events(&mut slow);
         }
-        let (mut silent, mut silent_events) = (open(Rows::default(), |_| ()), Vec::new());
+        let mut silent = open(Rows::default(), |_| ());
+        let mut silent_events = Vec::new();
         silent.is_deaf = true;
         for data in asked.committed.clone() {
             silent.commit(data);
@@ -204,13 +208,15 @@ fn op(request: Op) -> pb::RequestOp {
 }
 
 fn put(key: String, value: &'static str) -> Op {
-    let (key, value) = (key.into(), value.into());
+    let key = key.into();
+    let value = value.into();
     Op::RequestPut(pb::PutRequest { key, value, prev_kv: true, ..pb::PutRequest::default() })
 }
 
 /// Returns a transaction that reads everything a few times, changes one key, and deletes all.
 fn greedy() -> pb::TxnRequest {
-    let (key, range_end) = (Bytes::from_static(b"k"), Bytes::from_static(b"l"));
+    let key = Bytes::from_static(b"k");
+    let range_end = Bytes::from_static(b"l");
     let all = pb::RangeRequest { key, range_end, ..pb::RangeRequest::default() };
     let delete = pb::DeleteRangeRequest {
         key: all.key.clone(),
@@ -279,7 +285,8 @@ fn a_write_that_reads_more_than_an_answer_holds_is_refused_before_the_log() {
     }
     assert!(matches!(member.call(Request::Txn(counting)), Ok(Response::Txn(_))));
     member.feed(StateInput::Memory(Memory::Out));
-    let (key, range_end) = (Bytes::from_static(b"k"), Bytes::from_static(b"l"));
+    let key = Bytes::from_static(b"k");
+    let range_end = Bytes::from_static(b"l");
     let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: true };
     let refused = Err(Refusal::RequestTooManyRequests);
     assert_eq!(member.call(Request::DeleteRange(delete.clone())), refused);
@@ -293,7 +300,8 @@ fn a_write_that_reads_more_than_an_answer_holds_is_refused_before_the_log() {
 #[test]
 fn an_answer_without_room_is_refused_and_its_write_stays() {
     let mut member = open(filled(), |config| config.answer_bytes_max = 3_000 * 100);
-    let (key, range_end) = (Bytes::from_static(b"k"), Bytes::from_static(b"l"));
+    let key = Bytes::from_static(b"k");
+    let range_end = Bytes::from_static(b"l");
     let delete = Request::DeleteRange(pb::DeleteRangeRequest { key, range_end, prev_kv: true });
     let answer = member.call(delete.clone()).unwrap();
     let Response::Deferred(answer) = answer else { panic!("{answer:?}") };

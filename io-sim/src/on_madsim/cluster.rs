@@ -211,8 +211,11 @@ fn new_host(
     };
     let client_url = format!("http://{}:{CLIENT_PORT}", peers[&own].ip());
     let mut config = setup.config.clone();
-    (config.member, config.cluster, config.seed) = (own, ClusterId(0xc1), seed);
-    (config.name, config.client_urls) = (format!("m{own}"), vec![client_url]);
+    config.member = own;
+    config.cluster = ClusterId(0xc1);
+    config.seed = seed;
+    config.name = format!("m{own}");
+    config.client_urls = vec![client_url];
     config.bootstrap = peers.iter().map(peer).collect();
     let clock = draw_clock(seed, number, setup.drift_ppm.into());
     SharedHost::new(config, clock, Disk::new(seed, number), observer.clone())

@@ -130,7 +130,9 @@ impl Host {
             return;
         }
         self.is_up = false;
-        (self.planned_crash, self.role, self.view) = (None, Role::default(), None);
+        self.planned_crash = None;
+        self.role = Role::default();
+        self.view = None;
         self.requests.clear();
         self.disk.lose_power();
         let member = self.id();

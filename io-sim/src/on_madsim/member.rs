@@ -232,7 +232,8 @@ impl Member {
             self.execute_replica(output)?;
         }
         if let Some(index) = self.conf_state_index.take_news() {
-            let (member, conf_state) = (self.id, self.replica.conf_state());
+            let member = self.id;
+            let conf_state = self.replica.conf_state();
             self.observer.tell(|| Observation::ConfState { member, index, conf_state });
         }
         Ok(true)

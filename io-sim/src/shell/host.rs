@@ -124,7 +124,8 @@ impl Host {
         };
         let mut config = Config::shipped();
         config.reads_history_apart = true;
-        (config.member, config.cluster) = (member_id(self.place), CLUSTER);
+        config.member = member_id(self.place);
+        config.cluster = CLUSTER;
         config.name.clone_from(&settings.name);
         config.client_urls = settings.advertise_client.iter().map(ToString::to_string).collect();
         config.bootstrap = (0..MEMBERS).map(peer).collect();
@@ -195,7 +196,8 @@ fn open(
     metrics: &Arc<Metrics>,
     dialer: &Dialer,
 ) -> Result<(Member, Vec<LoopTask>), StorageFault> {
-    let (clock, config) = (Clock::start(), ground.config(settings));
+    let clock = Clock::start();
+    let config = ground.config(settings);
     let snapshot = ground.disk.snapshot();
     let stored = stored_metadata(snapshot.as_ref())?;
     let state = State::open(&config, snapshot, clock.now())?;
@@ -219,7 +221,8 @@ fn open(
         clock,
     };
     let prepared = parts.prepare()?;
-    let (stops, mut tasks) = (prepared.stops(), Vec::new());
+    let stops = prepared.stops();
+    let mut tasks = Vec::new();
     let (core, loops, fatal) = prepared.step_by_step();
     for ((number, looped), stop) in (0..).zip(loops).zip(stops) {
         let place = (config.boot * MEMBERS + ground.place) * 4 + number;

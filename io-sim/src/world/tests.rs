@@ -94,10 +94,12 @@ fn run_toy(plan: &Plan, planted: Planted) -> Report<EventCounter> {
 #[test]
 fn the_toy_survives_every_fault_and_each_run_is_the_same_twice() {
     let mut fired: BTreeMap<&'static str, u64> = BTreeMap::new();
-    let (mut installed, mut frames) = (0, 0);
+    let mut installed = 0;
+    let mut frames = 0;
     for seed in 0..24 {
         let plan = plan(seed, SHAPE);
-        let (first, second) = (run_toy(&plan, Planted::Nothing), run_toy(&plan, Planted::Nothing));
+        let first = run_toy(&plan, Planted::Nothing);
+        let second = run_toy(&plan, Planted::Nothing);
         assert_eq!(first.violation, None, "seed {seed}");
         assert_eq!(first.recording.divergence(&second.recording), None, "seed {seed}");
         assert_eq!(first.observer, second.observer, "seed {seed}");
@@ -134,7 +136,8 @@ fn reordered_inputs_give_another_run_that_is_the_same_twice() {
 fn a_plan_read_back_from_its_text_is_the_same_run() {
     let plan = plan(5, SHAPE);
     let read = Plan::read(&plan.write()).unwrap();
-    let (first, second) = (run_toy(&plan, Planted::Nothing), run_toy(&read, Planted::Nothing));
+    let first = run_toy(&plan, Planted::Nothing);
+    let second = run_toy(&read, Planted::Nothing);
     assert_eq!(first.recording, second.recording);
 }
 
@@ -155,7 +158,8 @@ fn a_panic_is_a_crash_with_its_message() {
 fn divergence_of_two_runs_is_located() {
     let plan = plan(1, SHAPE);
     let odd = || Planted::another_each_run();
-    let (first, second) = (run_toy(&plan, odd()), run_toy(&plan, odd()));
+    let first = run_toy(&plan, odd());
+    let second = run_toy(&plan, odd());
     let steps = first.recording.divergence(&second.recording).unwrap();
     let divergence = find_divergence(&plan, steps, || (ToyFactory(odd()), EventCounter::default()));
     let [first, second] = divergence.versions;

@@ -27,7 +27,8 @@ const TTL: i64 = 3;
 
 /// Submits a job, unless it was submitted before.
 pub(crate) async fn submit(client: &mut Client, job: &str) -> Result<()> {
-    let (open, done) = (format!("{JOBS}{job}"), format!("{DONE}{job}"));
+    let open = format!("{JOBS}{job}");
+    let done = format!("{DONE}{job}");
     let is_new = [
         Compare::version(open.clone(), CompareOp::Equal, 0),
         Compare::version(done, CompareOp::Equal, 0),

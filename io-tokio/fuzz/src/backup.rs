@@ -35,7 +35,8 @@ const KINDS: [Kind; 4] = [Kind::Named, Kind::Segment, Kind::Sealed, Kind::Altere
 /// If an altered object opens, or a restore ends elsewhere than it was asked to.
 pub fn run(input: &[u8]) {
     let objects = Objects::default();
-    let (bucket, key) = (objects.reader(), Key::derive(&[1; 32]).expect("it is long enough"));
+    let bucket = objects.reader();
+    let key = Key::derive(&[1; 32]).expect("it is long enough");
     for Record { kind, body } in records::read(input) {
         let keys = [None, Some(&key)];
         let named = match KINDS[usize::from(kind) % KINDS.len()] {
@@ -113,12 +114,15 @@ fn restore(
 /// A base, segments that overlap, and envelopes.
 pub(crate) fn seeds() -> Vec<Vec<Record>> {
     let change = |index: u64| {
-        let (revision, is_tombstone) = (index.cast_signed(), index.is_multiple_of(3));
+        let revision = index.cast_signed();
+        let is_tombstone = index.is_multiple_of(3);
         let key = RowKey { at: RevisionKey::first_of(revision), is_tombstone }.encode();
         let value = Some(record::encode_tombstone(Bytes::from_static(b"k")));
         let lease = Row { table: Table::Lease as u32, key: "l".into(), value: None };
         let rows = vec![Row { table: Table::Key as u32, key, value }, lease];
-        let (digest_before, digest, user) = (index - 1, index, "u".into());
+        let digest_before = index - 1;
+        let digest = index;
+        let user = "u".into();
         Change { index, digest_before, digest, revision, time_ms: index, user, rows }
     };
     let segment = |indexes: std::ops::RangeInclusive<u64>| {

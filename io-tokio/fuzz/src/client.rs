@@ -179,7 +179,8 @@ impl Client {
             }
             Kind::DbSize => {
                 let allocated = u64::from(number(&record.body)) << 8;
-                let (in_use, is_disk_low) = (allocated / 2, first & 1 != 0);
+                let in_use = allocated / 2;
+                let is_disk_low = first & 1 != 0;
                 let memory = [Memory::Enough, Memory::Short, Memory::Out, Memory::Enough];
                 let memory = memory[usize::from(first >> 1 & 3)];
                 member.tell_state(StateInput::DbSize { allocated, in_use, is_disk_low });

@@ -13,7 +13,8 @@ pub fn path(target: &str) -> std::path::PathBuf {
 
 /// The inputs in a file.
 pub fn read(packed: &[u8]) -> Vec<Vec<u8>> {
-    let (mut inputs, mut rest) = (Vec::new(), packed);
+    let mut inputs = Vec::new();
+    let mut rest = packed;
     while let Some((length, after)) = rest.split_first_chunk() {
         let length = (u32::from_le_bytes(*length) as usize).min(after.len());
         inputs.push(after[..length].to_vec());

@@ -38,7 +38,8 @@ pub fn run(input: &[u8]) {
 
 fn check(query: &Message<&[u8]>, packet: &[u8], transport: Option<u16>) {
     let answer = Message::from_octets(packet).expect("a header");
-    let (header, counts) = (answer.header(), answer.header_counts());
+    let header = answer.header();
+    let counts = answer.header_counts();
     assert!(header.qr() && !header.ra() && header.id() == query.header().id());
     assert_eq!(answer.sole_question().ok(), query.sole_question().ok());
     for record in answer.iter() {
@@ -56,7 +57,8 @@ fn check(query: &Message<&[u8]>, packet: &[u8], transport: Option<u16>) {
 
 fn key_value(record: &Record) -> KeyValue {
     let mut parts = record.body.splitn(2, |byte| *byte == b'\n').map(|part| part.to_vec().into());
-    let (key, value) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let key = parts.next().unwrap_or_default();
+    let value = parts.next().unwrap_or_default();
     KeyValue { key, value, ..KeyValue::default() }
 }
 

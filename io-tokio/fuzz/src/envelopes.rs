@@ -32,7 +32,8 @@ pub fn run(input: &[u8]) {
         stream.extend(body);
     }
     let (mut near, far) = duplex(1 + input.len() % 64 + stream.len() / 100);
-    let (expected, mut found) = (parse(&stream), Vec::<Envelope>::new());
+    let expected = parse(&stream);
+    let mut found = Vec::<Envelope>::new();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     runtime.expect("a runtime").block_on(async {
         tokio::spawn(async move { near.write_all(&stream).await });

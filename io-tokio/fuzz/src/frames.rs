@@ -197,7 +197,8 @@ impl Client {
     }
 
     fn request(&mut self, form: u8, framing: u8, authority: &[u8]) {
-        let (number, mut block) = (self.requests.len(), Vec::new());
+        let number = self.requests.len();
+        let mut block = Vec::new();
         if let Some(size) = self.table_size.take() {
             encode_number(&mut block, 0x20, 5, size);
             self.table.bytes_max = size;
@@ -223,12 +224,15 @@ impl Client {
         };
         let pieces: Vec<&[u8]> = block.chunks(size).collect();
         let end = |place: usize| if place + 1 == pieces.len() { 0x04 } else { 0 };
-        let (mut flags, mut first) = (end(0), pieces[0].to_vec());
+        let mut flags = end(0);
+        let mut first = pieces[0].to_vec();
         if framing & 1 != 0 {
-            (flags, first) = (flags | 0x20, [&[0; 5], &first[..]].concat());
+            flags = flags | 0x20;
+            first = [&[0; 5], &first[..]].concat();
         }
         if framing & 2 != 0 {
-            (flags, first) = (flags | 0x08, [&[3], &first[..], &[0; 3]].concat());
+            flags = flags | 0x08;
+            first = [&[3], &first[..], &[0; 3]].concat();
         }
         self.frame(1, flags, number, &first);
         for (place, piece) in pieces.iter().enumerate().skip(1) {
@@ -311,7 +315,8 @@ pub(crate) fn seeds() -> Vec<Vec<Record>> {
     let valid = (0..16).map(|form: u8| {
         let mut records = vec![record(Kind::Reads, &[form * 16, 255], b"")];
         for (authority, number) in authorities.iter().chain(&authorities).zip(0_u8..) {
-            let (own, framing) = (if number < 5 { form } else { form | 8 }, number * 5 + form % 4);
+            let own = if number < 5 { form } else { form | 8 };
+            let framing = number * 5 + form % 4;
             records.push(record(Kind::Header, &[own], &[number % 3; 9]));
             records.push(record(Kind::Request, &[own * 17, framing], authority));
             records.push(record(Kind::Data, &[form], b"some data"));

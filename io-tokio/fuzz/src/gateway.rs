@@ -143,8 +143,11 @@ struct Plan {
 impl Plan {
     /// The exchange that the records define; `None` if it is not valid HTTP.
     fn parse(records: &[Record]) -> Option<Self> {
-        let (mut path, mut headers) = (&b"/v3/kv/range"[..], Vec::new());
-        let (mut pieces, mut answers, mut socket) = (Vec::new(), VecDeque::new(), None);
+        let mut path = &b"/v3/kv/range"[..];
+        let mut headers = Vec::new();
+        let mut pieces = Vec::new();
+        let mut answers = VecDeque::new();
+        let mut socket = None;
         for Record { kind, body } in records {
             match Kind::ALL[usize::from(*kind) % Kind::ALL.len()] {
                 Kind::Path => path = body,

@@ -83,12 +83,16 @@ fn configure(size: u64) -> Config {
         peer_urls: vec![format!("http://10.0.0.{id}:2380")],
     };
     let mut config = Config::default();
-    (config.member, config.cluster, config.name) = (MemberId(1), ClusterId(7), "m1".into());
+    config.member = MemberId(1);
+    config.cluster = ClusterId(7);
+    config.name = "m1".into();
     config.client_urls = vec!["http://10.0.0.1:2379".into()];
     config.bootstrap = (1..=size).map(peer).collect();
-    (config.snapshot_count, config.snapshot_catchup_entries) = (16, 4);
+    config.snapshot_count = 16;
+    config.snapshot_catchup_entries = 4;
     config.quota_backend_bytes = 1 << 20;
-    (config.has_fast_failover, config.leader_priority) = (true, Some(0));
+    config.has_fast_failover = true;
+    config.leader_priority = Some(0);
     config.append_delay = Duration::from_millis(5);
     config.reads_history_apart = true;
     config.watch_progress_interval = Duration::from_secs(1);
@@ -148,7 +152,8 @@ impl Member {
             self.shell.outbox.fault = Some(fault);
             return;
         }
-        let (log, store) = (std::mem::take(&mut self.log), std::mem::take(&mut self.store));
+        let log = std::mem::take(&mut self.log);
+        let store = std::mem::take(&mut self.store);
         *self = Self::open(self.config.clone(), log, store, self.rng.clone(), now, self.is_tainted);
     }
 

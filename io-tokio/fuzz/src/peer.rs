@@ -148,7 +148,8 @@ fn put_right(member: &Member, how: u8, mut message: raftpb::Message) -> raftpb::
     let (last, last_term) = member.last;
     let has = |bit: u8| how & bit != 0;
     if has(Lie::ADDRESSED) {
-        (message.from, message.to) = (u64::from(how & 7), 1);
+        message.from = u64::from(how & 7);
+        message.to = 1;
     }
     if has(Lie::TERM) {
         message.term = message.term.saturating_add(member.role.term.get());
@@ -163,7 +164,8 @@ fn put_right(member: &Member, how: u8, mut message: raftpb::Message) -> raftpb::
     if has(Lie::ENTRIES) {
         let term = message.term;
         for (entry, number) in message.entries.iter_mut().zip(1..) {
-            (entry.index, entry.term) = (message.index.saturating_add(number), term);
+            entry.index = message.index.saturating_add(number);
+            entry.term = term;
         }
     }
     message
@@ -209,17 +211,20 @@ fn honest_answer(member: &Member, asked: raftpb::Message) -> Option<raftpb::Mess
             MessageType::MsgAppResp
         }
         MessageType::MsgReadIndex => {
-            (answer.term, answer.index) = (member.role.term.get(), last.get());
+            answer.term = member.role.term.get();
+            answer.index = last.get();
             answer.entries = asked.entries;
             MessageType::MsgReadIndexResp
         }
         // The leader accepts the proposal.
         MessageType::MsgProp => {
-            (answer.index, answer.log_term) = (last.get(), last_term.get());
+            answer.index = last.get();
+            answer.log_term = last_term.get();
             answer.commit = last.get() + asked.entries.len() as u64;
             answer.entries = asked.entries;
             for (entry, number) in answer.entries.iter_mut().zip(1..) {
-                (entry.index, entry.term) = (last.get() + number, answer.term);
+                entry.index = last.get() + number;
+                entry.term = answer.term;
             }
             MessageType::MsgApp
         }

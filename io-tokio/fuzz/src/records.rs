@@ -61,11 +61,13 @@ pub fn mutate(
 ) -> usize {
     let mut records = read(&input[..size]);
     let count = records.len();
-    let (choice, place) = (seed % 16, (seed / 16) as usize);
+    let choice = seed % 16;
+    let place = (seed / 16) as usize;
     if count == 0 || choice == 0 {
         return mutate_bytes(input, size);
     }
-    let (here, there) = (place % count, place / count % count);
+    let here = place % count;
+    let there = place / count % count;
     match choice {
         1 => drop(records.remove(here)),
         2 => records.insert(there, records[here].clone()),

@@ -140,7 +140,8 @@ impl Accounts {
         let past = &mut *self.past.lock();
         self.collect(past);
         let minutes = past.minutes.iter().filter(|(since, _)| now.since(*since) < span + MINUTE);
-        let (mut all, mut begun) = (Period::default(), now);
+        let mut all = Period::default();
+        let mut begun = now;
         for (since, period) in minutes.chain(&past.slices) {
             begun = begun.min(*since);
             all.add(period);
@@ -155,7 +156,8 @@ impl Accounts {
     }
 
     fn held(&self) -> ClientsResponse {
-        let (mut clients, mut total) = (Vec::new(), Load::default());
+        let mut clients = Vec::new();
+        let mut total = Load::default();
         for (client, held) in self.limiter.lock().held() {
             let load =
                 Load { open_watches: held.watches, live_leases: held.leases, ..Load::default() };

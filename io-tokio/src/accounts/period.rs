@@ -59,7 +59,8 @@ impl Account {
 
 impl Period {
     pub(super) fn count(&mut self, origin: &Origin, call: &CallFigures<'_>) {
-        let (mut load, mut main) = (call.load, call.key_accesses.last());
+        let mut load = call.load;
+        let mut main = call.key_accesses.last();
         let is_made = |it: &&KeyAccess| call.is_done && !it.is_skipped;
         for write in call.key_accesses.iter().filter(|it| it.access != Access::Read).filter(is_made)
         {
@@ -70,7 +71,8 @@ impl Period {
         add_load(&mut self.total, &load);
         let account = self.account(origin.key(), || origin.client());
         account.add(&load, call.refusal);
-        let (calls, bytes) = (account.load.calls, load.read_bytes + load.written_bytes);
+        let calls = account.load.calls;
+        let bytes = load.read_bytes + load.written_bytes;
         let weight = if calls <= SAMPLE || bytes > SMALL_BYTES_MAX { 1 } else { SAMPLE };
         // A hash, because a client may repeat its calls in a cycle.
         let is_sampled = weight == 1 || xxh3_64(&calls.to_le_bytes()).is_multiple_of(SAMPLE);
@@ -129,7 +131,8 @@ impl Period {
             let Account { client, load, prefixes, last_refusal } = *account;
             pb::Client { prefixes: prefixes.into_list(), last_refusal, ..row(&client, load) }
         });
-        let (total, clients) = (Some(self.total), clients.collect());
+        let total = Some(self.total);
+        let clients = clients.collect();
         (ClientsResponse { total, clients, ..ClientsResponse::default() }, self.writes.into_list())
     }
 }

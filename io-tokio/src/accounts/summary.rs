@@ -54,7 +54,8 @@ pub(crate) fn merge_clients(
     parts: impl IntoIterator<Item = ClientsResponse>,
     rows_max: usize,
 ) -> ClientsResponse {
-    let (mut total, mut seconds) = (Load::default(), 0);
+    let mut total = Load::default();
+    let mut seconds = 0;
     let mut merged = BTreeMap::<_, (Load, ClientPrefixes, String)>::new();
     for part in parts {
         add_load(&mut total, &part.total.unwrap_or_default());
@@ -72,8 +73,10 @@ pub(crate) fn merge_clients(
     let mut ranked: Vec<_> = merged.into_iter().collect();
     ranked.sort_by_cached_key(|(_, (load, ..))| Reverse(largest_share(load, &total)));
     let clients = ranked.into_iter().take(rows_max).map(|(name, figures)| {
-        let ((address, user, user_agent), (load, prefixes, last_refusal)) = (name, figures);
-        let (load, mut prefixes) = (Some(load), prefixes.into_list());
+        let (address, user, user_agent) = name;
+        let (load, prefixes, last_refusal) = figures;
+        let load = Some(load);
+        let mut prefixes = prefixes.into_list();
         // A small rest without a common prefix would look like a list of the whole store.
         if prefixes.len() > 1 {
             prefixes.pop_if(|it| it.prefix.is_empty());

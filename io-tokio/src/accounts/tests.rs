@@ -15,7 +15,8 @@ fn put(accounts: &Accounts, (host, port): (u32, u16), key: String) {
 
 #[test]
 fn heavy_client_stands_out_among_many_and_is_kept_for_an_hour() {
-    let (accounts, mut now) = (Accounts::default(), Time::ZERO);
+    let accounts = Accounts::default();
+    let mut now = Time::ZERO;
     for number in 0..10_000 {
         put(&accounts, (1_000 + number, 1), format!("/light/{number}/key"));
         if number % 20 == 0 {
@@ -50,7 +51,9 @@ fn peak_kib() -> u64 {
 #[test]
 #[ignore = "measures the memory of its process, so it must run alone"]
 fn hour_with_a_million_prefixes_and_10_000_clients_fits_in_20_mib() {
-    let (before, accounts, mut now) = (peak_kib(), Accounts::default(), Time::ZERO);
+    let before = peak_kib();
+    let accounts = Accounts::default();
+    let mut now = Time::ZERO;
     for number in 0..1_000_000_u32 {
         let key = format!("/registry/configmaps/{:08x}/{number:040}", number.reverse_bits());
         put(&accounts, (number / 2 % 10_000, 1), key);

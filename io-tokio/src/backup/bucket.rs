@@ -96,7 +96,8 @@ impl BucketRead for ObjectBucket {
     fn get(&self, names: Vec<Name>) -> Bodies {
         let start = |first: usize| {
             let own: Vec<Name> = names.iter().copied().skip(first).step_by(READERS).collect();
-            let (bucket, (sender, bodies)) = (self.clone(), mpsc::sync_channel(1));
+            let bucket = self.clone();
+            let (sender, bodies) = mpsc::sync_channel(1);
             let read = move || own.iter().all(|name| sender.send(bucket.get_one(name)).is_ok());
             // Without the thread, the channel is closed.
             drop(std::thread::Builder::new().name("backup-reader".into()).spawn(read));

@@ -40,7 +40,8 @@ impl Key {
     /// Reads a key file. The error says how to correct it.
     pub fn read(path: &Path) -> Result<Self, String> {
         let wrong = |why| format!("cannot use --backup-key-file {}: {why}", path.display());
-        let (mut content, limit) = (Vec::new(), *SECRET_BYTES.end() as u64 + 1);
+        let mut content = Vec::new();
+        let limit = *SECRET_BYTES.end() as u64 + 1;
         let read =
             std::fs::File::open(path).and_then(|it| it.take(limit).read_to_end(&mut content));
         read.map_err(|error| wrong(error.to_string()))?;
@@ -118,20 +119,22 @@ pub fn open(name: &str, object: Bytes, key: Option<&Key>) -> Result<Bytes, Strin
         return Err("it was not written with the key of its timeline".into());
     }
     let covered = [name.as_bytes(), &header].concat();
-    let (altered, end) =
-        ("it is cut off, altered, or from another backup", object.len() - SEAL_BYTES);
+    let altered = "it is cut off, altered, or from another backup";
+    let end = object.len() - SEAL_BYTES;
     let payload = match key {
         None if checksum(&covered, &object[HEADER_BYTES..end]) == object[end..] => object,
         None => return Err(altered.into()),
         Some(Key { cipher, .. }) => {
-            let (mut object, nonce) = (Vec::from(object), Nonce::assume_unique_for_key(nonce));
+            let mut object = Vec::from(object);
+            let nonce = Nonce::assume_unique_for_key(nonce);
             let opened =
                 cipher.open_in_place(nonce, Aad::from(covered), &mut object[HEADER_BYTES..]);
             opened.map_err(|_| altered)?;
             object.into()
         }
     };
-    let (payload, size) = (payload.slice(HEADER_BYTES..end), u32::from_be_bytes([s0, s1, s2, s3]));
+    let payload = payload.slice(HEADER_BYTES..end);
+    let size = u32::from_be_bytes([s0, s1, s2, s3]);
     let body = match (is_compressed, size as usize) {
         (0, _) => Some(payload),
         (1, size @ ..=BODY_BYTES_MAX) => {
@@ -150,8 +153,8 @@ mod tests {
 
     #[test]
     fn no_changed_byte_cut_name_or_key_opens() {
-        let (key, other) =
-            (Key::derive(SECRET.as_bytes()).unwrap(), Key::derive(&[7; 32]).unwrap());
+        let key = Key::derive(SECRET.as_bytes()).unwrap();
+        let other = Key::derive(&[7; 32]).unwrap();
         let noise: Vec<u8> = (0..200).map(|_| rand::random()).collect();
         for (body, key) in
             [b"pod ".repeat(50), noise].iter().flat_map(|it| [(it, None), (it, Some(&key))])

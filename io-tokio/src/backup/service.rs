@@ -79,7 +79,8 @@ impl Service {
         let bucket = ObjectBucket::open(settings.location.clone(), key.clone())?;
         let folder = member.canonicalize().map_err(|error| error.to_string())?.join(BACKLOG);
         let backlog = ObjectBucket::open(Location::Folder(folder.clone()), key)?;
-        let (key, retention) = (bucket.key_id(), settings.retention);
+        let key = bucket.key_id();
+        let retention = settings.retention;
         info!(
             url = %settings.location, encrypted = key != 0, retention = show_duration(retention),
             "backing up continuously while this member leads"
@@ -87,7 +88,8 @@ impl Service {
         let settings =
             Settings { key, retention, segment_bytes: SEGMENT_BYTES, seed: rand::random() };
         let (sender, inbox) = mpsc::channel();
-        let (tap, control) = (Tap::new(sender.clone()), control.clone());
+        let tap = Tap::new(sender.clone());
+        let control = control.clone();
         Ok(Self { settings, bucket, backlog, folder, tap, control, sender, inbox })
     }
 
@@ -108,7 +110,8 @@ impl Service {
     ) -> io::Result<Running> {
         let workers = WORKERS.into_iter().map(|(name, niceness)| {
             let (jobs, inbox) = mpsc::channel::<Job>();
-            let (bucket, backlog) = (self.bucket.clone(), self.backlog.clone());
+            let bucket = self.bucket.clone();
+            let backlog = self.backlog.clone();
             let sender = self.sender.clone();
             let work = move || {
                 for job in inbox {
@@ -123,9 +126,11 @@ impl Service {
             Ok((jobs, background::start(name, niceness, work)?))
         });
         let (workers, threads) = workers.collect::<io::Result<(Vec<_>, Vec<_>)>>()?;
-        let (mut machine, sender) = (Backup::new(self.settings), self.sender.clone());
+        let mut machine = Backup::new(self.settings);
+        let sender = self.sender.clone();
         host.restore.inspect(|request| machine.set_restoring(request.given_up));
-        let (clock, logged) = (Clock::start(), LastLogged::default());
+        let clock = Clock::start();
+        let logged = LastLogged::default();
         let driver = Driver {
             machine,
             workers,
@@ -169,7 +174,8 @@ struct Driver {
 
 impl Driver {
     fn run(mut self, workers: &[JoinHandle<()>]) {
-        let (mut take_at, mut end_at) = (None::<Instant>, None::<Instant>);
+        let mut take_at = None::<Instant>;
+        let mut end_at = None::<Instant>;
         let status = loop {
             let status = self.settle();
             if end_at.is_some_and(|at| self.machine.has_stopped() || at <= Instant::now()) {
@@ -218,7 +224,8 @@ impl Driver {
         loop {
             self.execute_outputs();
             let now = self.clock.now();
-            let (status, health) = (self.machine.status(now), self.machine.health(now));
+            let status = self.machine.status(now);
+            let health = self.machine.health(now);
             self.metrics.backup.set(status, health);
             if !self.service.control.exchange(self.leads.then_some(health)) {
                 return status;
@@ -230,7 +237,8 @@ impl Driver {
     /// Passes the time of day and the state's news on. Returns the time.
     fn take_news(&mut self) -> Time {
         // The clock is read last, so that no change is later.
-        let ((changes, leads), now) = (self.service.tap.take(), self.clock.now());
+        let (changes, leads) = self.service.tap.take();
+        let now = self.clock.now();
         self.leads = leads.is_some();
         if self.leads {
             self.machine.set_owner(self.host.owner(&self.core.newest_facts()));
@@ -308,11 +316,13 @@ impl Driver {
                  this cluster begins a timeline of its own"
             );
         }
-        let (facts, core) = (self.core.newest_facts(), self.core.clone());
+        let facts = self.core.newest_facts();
+        let core = self.core.clone();
         let Some(own) = facts.members.iter().find(|it| it.id == facts.member.get()) else { return };
         let mut request = origin.request(own);
         let user = request.header.take().unwrap_or_default().username.into();
-        let (who, request) = (AuthInfo { user, revision: 0 }, Request::Auth(request.into()));
+        let who = AuthInfo { user, revision: 0 };
+        let request = Request::Auth(request.into());
         // The machine asks again if this fails.
         self.runtime.spawn(async move { core.request(Ok(who), request).await });
     }

@@ -136,7 +136,8 @@ impl Used {
 
     /// Returns false if the page was marked already.
     fn insert(&mut self, page: u64) -> bool {
-        let (word, bit) = ((page / 64) as usize, 1 << (page % 64));
+        let word = (page / 64) as usize;
+        let bit = 1 << (page % 64);
         let is_new = self.0[word] & bit == 0;
         self.0[word] |= bit;
         is_new

@@ -154,11 +154,13 @@ impl Element {
         let mut bytes = page.get(at..at + ELEMENT_BYTES)?;
         let (tag, distance, key, value) = match kind {
             PageKind::Branch => {
-                let (distance, key) = (bytes.get_u32_le(), bytes.get_u32_le());
+                let distance = bytes.get_u32_le();
+                let key = bytes.get_u32_le();
                 (bytes.get_u64_le(), distance, key, 0)
             }
             PageKind::Leaf => {
-                let (flags, distance) = (bytes.get_u32_le(), bytes.get_u32_le());
+                let flags = bytes.get_u32_le();
+                let distance = bytes.get_u32_le();
                 (flags.into(), distance, bytes.get_u32_le(), bytes.get_u32_le())
             }
         };
@@ -249,7 +251,8 @@ impl Meta {
         let root = bytes.get_u64_le();
         let _sequence = bytes.get_u64_le();
         let freelist = Some(bytes.get_u64_le()).filter(|page| *page != NO_FREELIST);
-        let (pages, txid) = (bytes.get_u64_le(), bytes.get_u64_le());
+        let pages = bytes.get_u64_le();
+        let txid = bytes.get_u64_le();
         let is_sound = PAGE_SIZES.contains(&page_bytes) && page_bytes.is_power_of_two();
         (is_sound && bytes.get_u64_le() == checksum).then_some(Self {
             page_bytes,

@@ -91,7 +91,9 @@ impl BoltFile {
     /// Compares the database with the checksum that follows it.
     pub fn verify_hash(&self) -> Result<(), StorageFault> {
         let failed = |e| fault("cannot read", &self.path, &e);
-        let (mut hash, mut block, mut at) = (Sha256::new(), vec![0; BLOCK_BYTES], 0);
+        let mut hash = Sha256::new();
+        let mut block = vec![0; BLOCK_BYTES];
+        let mut at = 0;
         while at < self.bytes {
             let some = (self.bytes - at).min(BLOCK_BYTES as u64) as usize;
             self.file.read_exact_at(&mut block[..some], at).map_err(failed)?;

@@ -268,7 +268,9 @@ impl StateRead for Endless {
 fn memory_does_not_grow_with_what_is_written() {
     let rows: Arc<dyn StateRead> = Arc::new(Endless(100_000));
     let mut writing = BoltSnapshot::measure(&rows).unwrap();
-    let (bytes, mut written, mut held) = (writing.bytes(), 0, 0);
+    let bytes = writing.bytes();
+    let mut written = 0;
+    let mut held = 0;
     while let Some(piece) = writing.next() {
         written += piece.unwrap().len() as u64;
         held = held.max(writing.bytes_held());

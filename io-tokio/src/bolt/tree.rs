@@ -69,7 +69,8 @@ impl Draft {
         PageHeader { id, flags: kind.flags(), count, overflow }.encode(out);
         let mut distance = self.elements.len() * ELEMENT_BYTES;
         for head in &self.elements {
-            let (key, value) = (head.key_bytes as u32, head.value_bytes as u32);
+            let key = head.key_bytes as u32;
+            let value = head.value_bytes as u32;
             match kind {
                 PageKind::Branch => {
                     out.put_u32_le(distance as u32);
@@ -97,7 +98,8 @@ impl Draft {
 impl Pages {
     /// Writes a page with its overflow; returns its number.
     fn put(&mut self, draft: &Draft, kind: PageKind) -> u64 {
-        let (id, start) = (self.next, self.out.len());
+        let id = self.next;
+        let start = self.out.len();
         let pages = draft.bytes().div_ceil(PAGE_BYTES);
         draft.encode(id, kind, (pages - 1) as u32, &mut self.out);
         self.out.resize(start + pages * PAGE_BYTES, 0);

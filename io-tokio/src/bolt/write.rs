@@ -158,7 +158,8 @@ struct Pass {
 impl Pass {
     fn new(rows: Arc<dyn StateRead>) -> Self {
         let pages = Pages { next: PAGES_FIRST, out: BytesMut::new() };
-        let (tree, buckets) = (Tree::default(), Tree::default());
+        let tree = Tree::default();
+        let buckets = Tree::default();
         Self { rows, table: 0, from: Vec::new(), tree, buckets, pages }
     }
 
@@ -179,8 +180,11 @@ impl Pass {
 
     /// Reads the next rows; returns true if the table has no more.
     fn read(&mut self, table: Table) -> Result<bool, StorageFault> {
-        let (mut bytes, mut next, mut misfit) = (0, None, None);
-        let (tree, pages) = (&mut self.tree, &mut self.pages);
+        let mut bytes = 0;
+        let mut next = None;
+        let mut misfit = None;
+        let tree = &mut self.tree;
+        let pages = &mut self.pages;
         self.rows.scan(table, &self.from, &[], &mut |key, value| {
             if bytes >= STEP_BYTES {
                 next = Some(key.to_vec());

@@ -91,7 +91,8 @@ pub(crate) async fn first_start(
 /// The machine's flags, for the cluster that the settings name.
 pub(super) fn flags(settings: &Settings, named: Bootstrap) -> Flags {
     let Bootstrap { member, cluster, peers, .. } = named;
-    let (is_new, election_timeout) = (settings.is_new_cluster, settings.election_timeout);
+    let is_new = settings.is_new_cluster;
+    let election_timeout = settings.election_timeout;
     Flags { cluster, member, peers, is_new, election_timeout }
 }
 

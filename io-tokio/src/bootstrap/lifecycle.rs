@@ -1,5 +1,5 @@
-//! Drives the core's [`Lifecycle`](quorate_core::lifecycle::Lifecycle): its timer, its questions and its log
-//! lines. `first_start` and `lost` execute the outputs of their phases.
+//! Drives the core's [`Lifecycle`](quorate_core::lifecycle::Lifecycle): its timer, its questions
+//! and its log lines. `first_start` and `lost` execute the outputs of their phases.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +48,8 @@ impl LifecycleTask {
         loop {
             match self.lifecycle.with(|lifecycle, _| lifecycle.poll_output())? {
                 Output::Ask(question) => {
-                    let (dialer, own_urls) = (self.dialer.clone(), Arc::clone(&self.own_urls));
+                    let dialer = self.dialer.clone();
+                    let own_urls = Arc::clone(&self.own_urls);
                     let asking =
                         async move { questions::answer(&dialer, &own_urls, question).await };
                     self.pending.push(asking.boxed());

@@ -1,5 +1,6 @@
-//! Executes the outputs of the core's [`Lifecycle`](quorate_core::lifecycle::Lifecycle) while a member runs: it
-//! finds out whether the member has lost its data, and whether its peers share its history.
+//! Executes the outputs of the core's [`Lifecycle`](quorate_core::lifecycle::Lifecycle) while a
+//! member runs: it finds out whether the member has lost its data, and whether its peers share its
+//! history.
 //!
 //! Corresponds to nothing in etcd, which refuses such a start or forgets what it acknowledged.
 
@@ -65,7 +66,8 @@ impl Others {
             listed = peers_of(settings, &settings.initial_cluster);
             listed.retain(|peer| peer.name != settings.name);
         }
-        let (own_urls, known) = (settings.advertise_peer.clone(), known.to_vec());
+        let own_urls = settings.advertise_peer.clone();
+        let known = known.to_vec();
         Self { own, own_urls, known, listed, dialer, peers, first_log }
     }
 
@@ -79,8 +81,8 @@ impl Others {
     ) -> (LifecycleTask, Vec<ReplicaInput>) {
         let opened = Opened { peers: self.listed.clone(), ..opened };
         lifecycle.with(|lifecycle, now| lifecycle.open(opened, log, &self.known, now));
-        let (mut task, mut inputs) =
-            (LifecycleTask::new(lifecycle, &self.dialer, &self.own_urls), Vec::new());
+        let mut task = LifecycleTask::new(lifecycle, &self.dialer, &self.own_urls);
+        let mut inputs = Vec::new();
         while let Some(output) = task.poll_output() {
             let file = self.first_log.identity();
             match output {
@@ -197,7 +199,8 @@ impl Others {
 async fn record(file: IdentityFile, identity: Identity) -> Input {
     let mut has_warned = false;
     loop {
-        let (file, identity) = (file.clone(), identity.clone());
+        let file = file.clone();
+        let identity = identity.clone();
         // This thread also runs the replica's loop, which must not wait for a disk.
         match tokio::task::spawn_blocking(move || file.write(&identity)).await {
             Ok(Ok(())) => return Input::Recorded,

@@ -159,8 +159,8 @@ impl Bootstrap {
         if settings.is_new_cluster {
             return Ok(named);
         }
-        let (lifecycle, flags) =
-            (new_lifecycle(&settings, None), first_start::flags(&settings, named));
+        let lifecycle = new_lifecycle(&settings, None);
+        let flags = first_start::flags(&settings, named);
         lifecycle.with(|lifecycle, now| lifecycle.start(Start::new(flags, None, now)));
         let outcome = first_start::decide(&settings, &lifecycle, dialer, None).await;
         first_start::conclude(&settings, dialer, outcome).await

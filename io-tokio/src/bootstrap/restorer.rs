@@ -33,9 +33,11 @@ impl Restorer {
 
     /// Begins an attempt. The core asks for the next one only after this one's outcome.
     pub(super) fn attempt(&self, decision: Decision) -> BoxFuture<'static, Input> {
-        let (settings, member) = (self.settings.clone(), self.member.clone());
+        let settings = self.settings.clone();
+        let member = self.member.clone();
         let caller = Caller::Server(Arc::clone(&self.is_cancelled));
-        let (outdated, place) = (self.take_staged(), Arc::clone(&self.staged));
+        let outdated = self.take_staged();
+        let place = Arc::clone(&self.staged);
         let (sender, outcome) = oneshot::channel();
         let thread = background::start("restore", 0, move || {
             drop(outdated);

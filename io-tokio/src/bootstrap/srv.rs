@@ -19,7 +19,8 @@ pub(super) async fn members(
     settings: &Settings,
     names: &SrvNames,
 ) -> Result<Vec<(String, Vec<Url>)>, BootstrapError> {
-    let (mut listed, mut reasons) = (Vec::new(), Vec::new());
+    let mut listed = Vec::new();
+    let mut reasons = Vec::new();
     for is_secure in [true, false] {
         let service = srv::service("etcd-server", is_secure, &names.service_name);
         match srv::look_up(&service, is_secure, &names.domain).await {

@@ -32,9 +32,11 @@ fn ids_are_etcds() {
 
 #[test]
 fn neither_the_order_of_urls_nor_that_of_members_matters() {
-    let (a, b) = ("http://a:1".to_owned(), "http://b:1".to_owned());
+    let a = "http://a:1".to_owned();
+    let b = "http://b:1".to_owned();
     assert_eq!(member_id(&[a.clone(), b.clone()], "t"), member_id(&[b, a], "t"));
-    let (one, two) = (MemberId(1), MemberId(2));
+    let one = MemberId(1);
+    let two = MemberId(2);
     assert_eq!(cluster_id([one, two]), cluster_id([two, one]));
 }
 

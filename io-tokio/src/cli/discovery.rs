@@ -64,7 +64,8 @@ pub(super) fn srv_names(flags: &Flags) -> Option<SrvNames> {
 
 /// Validates the flags about a discovery service.
 pub(super) fn discovery(flags: &Flags) -> Result<Option<Discovery>, CliError> {
-    let (token, endpoints) = (&flags.discovery_token, &flags.discovery_endpoints);
+    let token = &flags.discovery_token;
+    let endpoints = &flags.discovery_endpoints;
     if token.is_empty() && endpoints.is_empty() {
         return Ok(None);
     }
@@ -106,7 +107,8 @@ pub(super) fn discovery(flags: &Flags) -> Result<Option<Discovery>, CliError> {
 
 /// The user must come with a password: a server cannot prompt for one.
 fn user(flags: &Flags) -> Result<Option<(String, String)>, CliError> {
-    let (user, password) = (&flags.discovery_user, &flags.discovery_password);
+    let user = &flags.discovery_user;
+    let password = &flags.discovery_password;
     if user.is_empty() {
         return Ok(None);
     }

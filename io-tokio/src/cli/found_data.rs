@@ -124,7 +124,8 @@ mod tests {
         if has_run_without {
             WithoutJoin::within(&member).create().unwrap();
         }
-        let (peer, dir) = ("http://192.0.2.1:2380", dir.path().display());
+        let peer = "http://192.0.2.1:2380";
+        let dir = dir.path().display();
         let line =
             format!("--data-dir={dir} --join={peer} --initial-advertise-peer-urls={peer} {more}");
         let words: Vec<String> = line.split_whitespace().map(String::from).collect();

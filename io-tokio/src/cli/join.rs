@@ -125,7 +125,8 @@ impl Machine<'_> {
             (given, _) => given as usize,
         };
         let url = Url::parse(&flags.initial_advertise_peer_urls).map_err(|it| it.to_string())?;
-        (settings.name, settings.url) = (flags.name.clone(), url.to_string());
+        settings.name = flags.name.clone();
+        settings.url = url.to_string();
         settings.addresses = addresses.iter().map(Url::to_string).collect();
         settings.token.clone_from(&flags.initial_cluster_token);
         settings.replace_after = flags.replace_after;
@@ -168,9 +169,11 @@ impl Machine<'_> {
             ));
         }
         let bound = given_place(flags, "listen-peer-urls", &flags.listen_peer_urls);
-        let (port, bound) = (bound.as_ref().map(|it| it.1), bound.filter(|it| !is_any(&it.0)));
+        let port = bound.as_ref().map(|it| it.1);
+        let bound = bound.filter(|it| !is_any(&it.0));
         let is_own = |place: &&Place| {
-            let (host, ips) = (&place.0, (self.resolve)(&place.0));
+            let host = &place.0;
+            let ips = (self.resolve)(&place.0);
             let is_local = |ip: &IpAddr| match &bound {
                 Some((bound, _)) => (self.resolve)(bound).contains(ip),
                 None => ip.is_loopback() || (self.source)(*ip) == Some(*ip),

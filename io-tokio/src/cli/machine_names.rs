@@ -54,7 +54,8 @@ fn aliases(hosts: &str, hostname: &str, addresses: &[IpAddr]) -> Vec<String> {
 }
 
 fn ask_resolver(hostname: &str, addresses: &[IpAddr]) -> Vec<String> {
-    let (hostname, mut addresses) = (hostname.to_owned(), addresses.to_vec());
+    let hostname = hostname.to_owned();
+    let mut addresses = addresses.to_vec();
     addresses.retain(|address| !address.is_unspecified());
     let (sender, answers) = mpsc::sync_channel(addresses.len() + 1);
     let ask = move || {

@@ -103,7 +103,8 @@ fn from_secret(flags: &Flags, listen: &Listening) -> Result<FromSecret, CliError
     let Some(secret) = source(("secret-file", &flags.secret_file)) else {
         return Ok(FromSecret::default());
     };
-    let (for_clients, for_peers) = (flags.cert_file.is_empty(), flags.peer_cert_file.is_empty());
+    let for_clients = flags.cert_file.is_empty();
+    let for_peers = flags.peer_cert_file.is_empty();
     let of_own = [
         "peer-trusted-ca-file",
         "peer-client-cert-file",
@@ -259,7 +260,8 @@ impl Side<'_> {
     }
 
     fn pair(&self, at: usize) -> Result<Option<Pair>, CliError> {
-        let (cert_flag, key_flag) = (self.flags[at], self.flags[at + 1]);
+        let cert_flag = self.flags[at];
+        let key_flag = self.flags[at + 1];
         let cert = source((cert_flag, self.files[at]));
         match (cert, source((key_flag, self.files[at + 1]))) {
             (Some(cert), Some(key)) => Ok(Some(Pair { cert, key })),

@@ -193,7 +193,8 @@ impl Settings {
             advertised("initial-advertise-peer-urls", &flags.initial_advertise_peer_urls)?;
         let (data_dir, wal_dir) = folders(flags, called);
         let (keepalive_interval, keepalive_timeout) = keepalive(flags);
-        let (discovery, listen) = (discovery(flags)?, all_listening(flags)?);
+        let discovery = discovery(flags)?;
+        let listen = all_listening(flags)?;
         let secured = secure(flags, &data_dir, &listen)?;
         let log_outputs = log_outputs(&flags.log_outputs)?;
         Ok(Self {
@@ -302,7 +303,8 @@ fn check(flags: &Flags) -> Result<(), CliError> {
 }
 
 fn check_pace(flags: &Flags) -> Result<(), CliError> {
-    let (heartbeat, election) = (flags.heartbeat_interval, flags.election_timeout);
+    let heartbeat = flags.heartbeat_interval;
+    let election = flags.election_timeout;
     if heartbeat == 0 {
         return Err(CliError::settings("--heartbeat-interval is 0; set 1 or more milliseconds"));
     }
@@ -456,7 +458,8 @@ fn recording(flags: &Flags) -> Result<Option<RecordingSettings>, CliError> {
             "--record-max-bytes is {bytes_max}; set {RECORDING_BYTES_MIN} or more"
         )));
     }
-    let (folder, hashes_values) = (PathBuf::from(&flags.record), flags.record_hash_values);
+    let folder = PathBuf::from(&flags.record);
+    let hashes_values = flags.record_hash_values;
     Ok((!flags.record.is_empty()).then_some(RecordingSettings { folder, bytes_max, hashes_values }))
 }
 

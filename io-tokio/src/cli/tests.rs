@@ -180,10 +180,8 @@ fn retention_is_hours_a_duration_or_revisions() {
         ("periodic", "0", AutoCompaction::Off),
         ("revision", "1000", AutoCompaction::Revisions(1_000)),
     ] {
-        let (mode, word) = (
-            format!("--auto-compaction-mode={mode}"),
-            format!("--auto-compaction-retention={word}"),
-        );
+        let mode = format!("--auto-compaction-mode={mode}");
+        let word = format!("--auto-compaction-retention={word}");
         assert_eq!(settings(&[&mode, &word]).auto_compaction, kept);
     }
 }
@@ -318,8 +316,8 @@ fn a_discovery_service_stands_in_for_the_initial_cluster() {
     assert_eq!(service.endpoints, ["a:1", "http://b:2"]);
     assert_eq!((service.secure, service.user), (Secure::default(), None));
     let named = |user: &str, password: &str| {
-        let (user, password) =
-            (format!("--discovery-user={user}"), format!("--discovery-password={password}"));
+        let user = format!("--discovery-user={user}");
+        let password = format!("--discovery-password={password}");
         let words = [token, "--discovery-endpoints=a:1", &user, &password];
         settings(&words).discovery.unwrap().user
     };
@@ -494,7 +492,8 @@ fn client_and_peer_tls_have_separate_flags() {
     ]
     .concat();
     let found = settings(&words);
-    let (client, peer) = (found.client_security, found.peer_security);
+    let client = found.client_security;
+    let peer = found.peer_security;
     assert_eq!(client.crl, Some(Source::new("client-crl-file", "r")));
     assert!(client.asks_clients && client.must_clients_prove() && !client.checks_addresses);
     let names = |names: [&str; 2]| names.map(str::to_owned).to_vec();

@@ -68,7 +68,8 @@ impl Rotation {
         loop {
             let attempts = (0..places.len()).map(dial).collect();
             if let Some((index, channel)) = first_success(attempts, head_start).await {
-                let (serial, next) = (serial + 1, index + 1);
+                let serial = serial + 1;
+                let next = index + 1;
                 *self.current.lock() = Current { channel: Some(channel.clone()), serial, next };
                 *not_before = Some(Instant::now() + PAUSE_MIN);
                 return (channel, serial);

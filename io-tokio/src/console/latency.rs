@@ -49,11 +49,13 @@ fn percentile(buckets: &[Bucket]) -> Option<f64> {
     let mut rank = PERCENTILE * buckets.iter().map(|it| it.count as f64).sum::<f64>();
     let mut lower = 0.0;
     for bucket in buckets {
-        let (upper, count) = (bucket.bound.unwrap_or(lower), bucket.count as f64);
+        let upper = bucket.bound.unwrap_or(lower);
+        let count = bucket.count as f64;
         if bucket.count > 0 && rank <= count {
             return Some(lower + (upper - lower) * rank / count);
         }
-        (lower, rank) = (upper, rank - count);
+        lower = upper;
+        rank = rank - count;
     }
     None
 }
@@ -76,7 +78,8 @@ mod tests {
 
     #[test]
     fn idle_restarted_and_older_members_have_no_latency() {
-        let (busy, older) = (status([5, 5, 0]), json!({ "syncs": 7 }));
+        let busy = status([5, 5, 0]);
+        let older = json!({ "syncs": 7 });
         for (before, now) in
             [(&busy, &busy), (&busy, &status([9, 1, 0])), (&older, &busy), (&busy, &older)]
         {

@@ -59,7 +59,8 @@ static PAGE: LazyLock<Bytes> = LazyLock::new(|| {
 });
 
 static COMPRESSED: LazyLock<Bytes> = LazyLock::new(|| {
-    let (mut encoder, mut bytes) = (GzEncoder::new(&PAGE[..], Compression::default()), Vec::new());
+    let mut encoder = GzEncoder::new(&PAGE[..], Compression::default());
+    let mut bytes = Vec::new();
     encoder.read_to_end(&mut bytes).expect("reading from memory cannot fail");
     bytes.into()
 });

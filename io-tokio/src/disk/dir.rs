@@ -220,7 +220,8 @@ fn lock_log(
 
 /// Takes the lock, and waits for it if another process has it.
 fn lock(file: File, path: &Path, gives_up: GivesUp<'_>) -> Result<File, StorageFault> {
-    let (start, mut has_warned) = (Instant::now(), false);
+    let start = Instant::now();
+    let mut has_warned = false;
     loop {
         let locked = match file.try_lock() {
             // NFS gives only a shared lock for a file that is open for reading.
@@ -294,7 +295,8 @@ mod tests {
     #[test]
     fn a_log_elsewhere_is_left_alone_if_there_is_one_here() {
         let root = tempfile::tempdir().unwrap();
-        let (own, other) = (root.path().join("member").join("wal"), root.path().join("etcds"));
+        let own = root.path().join("member").join("wal");
+        let other = root.path().join("etcds");
         let identity = MemberIdentity { member: MemberId(1), cluster: ClusterId(2) };
         wal::create(&other, identity, &wal::Settings::default()).unwrap();
         std::fs::create_dir_all(&own).unwrap();

@@ -113,7 +113,8 @@ pub struct InitialData {
 pub fn begin(dir: &DataDir, beginning: InitialData) -> Result<(), StorageFault> {
     let InitialData { identity, rows, metadata, entries, hard_state } = beginning;
     Store::create(&dir.store(), rows)?;
-    let (snapshot, hard_state) = (Some(metadata), Some(hard_state));
+    let snapshot = Some(metadata);
+    let hard_state = Some(hard_state);
     let first = Persist { snapshot, entries, hard_state, number: 0 };
     begin_log(dir, identity, first, &wal::Settings::default())
 }

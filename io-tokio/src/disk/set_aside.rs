@@ -58,7 +58,8 @@ pub(crate) fn move_if_removed(root: &Path, dir: &DataDir) -> Result<Option<PathB
 fn delete_older(root: &Path, wal: &Path, newest: &str) -> Result<(), StorageFault> {
     let Some(cluster) = cluster_of(&root.join(newest)) else { return Ok(()) };
     for name in list(root)?.iter().filter(|name| number_of(name).is_some() && *name != newest) {
-        let (folder, log) = (root.join(name), wal.join(name));
+        let folder = root.join(name);
+        let log = wal.join(name);
         if cluster_of(&folder) != Some(cluster) {
             continue;
         }
@@ -124,7 +125,8 @@ mod tests {
     #[test]
     fn newest_data_of_each_cluster_stays_and_an_interrupted_move_is_finished() {
         let folder = tempfile::tempdir().unwrap();
-        let (root, wal) = (folder.path().join("data"), folder.path().join("log"));
+        let root = folder.path().join("data");
+        let wal = folder.path().join("log");
         for (name, cluster) in [("removed-1", 7), ("removed-2", 8), ("removed-3", 7)] {
             let dir = DataDir::open_with_wal(&root, &wal).unwrap();
             assert_eq!(move_if_removed(&root, &dir), Ok(None));

@@ -60,13 +60,15 @@ impl Staged {
     ) -> Result<(), StorageFault> {
         assert!(!dir.is_initialised(), "a restore never replaces a log");
         recovery::check_store_is_empty(dir)?;
-        let (marker, store) = (dir.member().join(MARKER), self.folder.path().join(STORE));
+        let marker = dir.member().join(MARKER);
+        let store = self.folder.path().join(STORE);
         replace_file(&marker, b"")?;
         remove_folder(&dir.store())?;
         fs::rename(&store, dir.store()).map_err(|error| fault("cannot move", &store, &error))?;
         sync_folder(self.folder.path())?;
         sync_folder(dir.member())?;
-        let (snapshot, hard_state) = (Some(self.log_start.0), Some(self.log_start.1));
+        let snapshot = Some(self.log_start.0);
+        let hard_state = Some(self.log_start.1);
         let first = Persist { snapshot, entries: Vec::new(), hard_state, number: 0 };
         recovery::begin_log(dir, self.identity, first, settings)?;
         test_points::pass("restore-installing");
@@ -76,7 +78,8 @@ impl Staged {
 
 /// Removes what an interrupted restore has left.
 pub(crate) fn discard_remains(dir: &DataDir) -> Result<(), StorageFault> {
-    let (member, marker) = (dir.member(), dir.member().join(MARKER));
+    let member = dir.member();
+    let marker = dir.member().join(MARKER);
     if marker.exists() {
         tracing::info!("the last start ended within --restore-from; its data is discarded");
         wal::remove(dir.wal())?;

@@ -61,7 +61,8 @@ pub fn create(
     let own = Marker::take(path, &|| member.exists())?;
     DataDir::remove_member(&member)?;
     let is_shared = log.canonicalize().ok() == path.canonicalize().ok();
-    let (is_log_apart, mut of_log) = (!is_shared && log != member.join("wal"), None);
+    let is_log_apart = !is_shared && log != member.join("wal");
+    let mut of_log = None;
     let write = || {
         if is_log_apart {
             of_log = Some(Marker::take(log, &|| wal::exists(log))?);
@@ -93,7 +94,8 @@ impl Marker {
     /// Takes over the marker in this folder, or creates one unless the folder `is_used`.
     fn take(folder: &Path, is_used: &dyn Fn() -> bool) -> Result<Self, StorageFault> {
         let refusal = |why: &str| StorageFault::new(format!("{} {why}", folder.display()));
-        let (path, is_new) = (folder.join(NAME), !is_in(folder));
+        let path = folder.join(NAME);
+        let is_new = !is_in(folder);
         let used = || refusal("holds a member's data already; choose another folder");
         if is_new && is_used() {
             return Err(used());

@@ -54,7 +54,9 @@ fn search(path: &Path, is_skipped: &dyn Fn(&Path) -> bool) -> io::Result<Option<
         let entries = fs::read_dir(path)?.collect::<io::Result<Vec<_>>>()?;
         return Ok(entries.iter().find_map(|entry| find(&entry.path(), is_skipped)));
     }
-    let (file, mut piece, mut offset) = (File::open(path)?, vec![0; PIECE_BYTES], 0);
+    let file = File::open(path)?;
+    let mut piece = vec![0; PIECE_BYTES];
+    let mut offset = 0;
     loop {
         match file.read_at(&mut piece, offset)? {
             0 => return Ok(None),

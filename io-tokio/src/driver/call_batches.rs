@@ -204,7 +204,8 @@ mod tests {
         let answer =
             ReplyTo { caller, called_at: Time::ZERO, thread_replies: thread_replies(queue_limits) };
         let request = Request::Put(PutRequest::default());
-        let (token, who) = (Token(token), Ok(AuthInfo::default()));
+        let token = Token(token);
+        let who = Ok(AuthInfo::default());
         (ToState::Call { token, who, request, deadline: None, answer }, answered)
     }
 
@@ -280,8 +281,8 @@ mod tests {
 
     #[tokio::test]
     async fn call_is_returned_if_its_core_has_no_batching() {
-        let (queue_limits, others) =
-            (Arc::new(QueueLimits::default()), Arc::new(QueueLimits::default()));
+        let queue_limits = Arc::new(QueueLimits::default());
+        let others = Arc::new(QueueLimits::default());
         let batching = tokio::spawn(keep(Arc::clone(&others), drop));
         yield_now().await;
         let (message, _answered) = call(1, &queue_limits);

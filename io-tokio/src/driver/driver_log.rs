@@ -170,7 +170,8 @@ fn log_ambiguous_role(role: &str) {
 /// Lines about leadership.
 impl DriverLog {
     fn log_role(&self, leader: MemberId, term: Term) {
-        let (own, is_leader) = (self.member, leader == self.member);
+        let own = self.member;
+        let is_leader = leader == self.member;
         self.metrics.observe_role(Role { term, leader: Some(leader), is_leader });
         if *self.leader.lock() == Some((leader, term)) {
             return;
@@ -191,7 +192,8 @@ impl DriverLog {
     /// Logs that the last leader leads no more, once. `term` is the term now, if it is known.
     fn log_lost_leader(&self, term: Option<Term>) {
         let Some((leader, led)) = self.leader.lock().take() else { return };
-        let (own, term) = (self.member, term.unwrap_or(led));
+        let own = self.member;
+        let term = term.unwrap_or(led);
         info!(
             logger = "raft",
             "leader-name" = self.names.name(leader),
@@ -201,7 +203,8 @@ impl DriverLog {
 
     fn log_step_down(&self, term: Term, to: Option<MemberId>, why: &str) {
         self.log_lost_leader(Some(term));
-        let (own, term) = (self.member, term.get());
+        let own = self.member;
+        let term = term.get();
         let Some(to) = to else {
             warn!("local-member-id" = %own, term, why, "stepped down: {why}");
             return;
@@ -215,8 +218,10 @@ impl DriverLog {
 
     fn log_no_leader(&self, silent: &[MemberId], has_quorum: bool) {
         self.log_lost_leader(None);
-        let (own, what) = (self.member, if has_quorum { "leader" } else { "quorum" });
-        let (names, urls) = (self.names.list(silent), self.names.list_urls(silent));
+        let own = self.member;
+        let what = if has_quorum { "leader" } else { "quorum" };
+        let names = self.names.list(silent);
+        let urls = self.names.list_urls(silent);
         // Founders take different times to create their files, so only a second report warns.
         if std::mem::take(&mut *self.is_founding.lock()) {
             return info!("local-member-id" = %own, silent = urls, "waiting for the first leader");
@@ -284,7 +289,8 @@ impl DriverLog {
     }
 
     fn log_removed(&self, member: &pb::Member) {
-        let (own, id) = (self.member, MemberId(member.id));
+        let own = self.member;
+        let id = MemberId(member.id);
         info!(
             "cluster-id" = %self.cluster, "local-member-id" = %own,
             "removed-remote-peer-id" = %id, "remote-peer-name" = member.name,
@@ -310,7 +316,8 @@ impl DriverLog {
     }
 
     fn log_version(&self, before: &str, version: &str) {
-        let (own, cluster) = (self.member, self.cluster);
+        let own = self.member;
+        let cluster = self.cluster;
         // Only the cluster's minor version counts.
         let version = version.rsplit_once('.').map_or(version, |(minor, _)| minor);
         if before.is_empty() {
@@ -518,7 +525,8 @@ impl Observer for DriverLog {
     fn misbehaved(&self, from: MemberId, how: Misbehaviour) {
         let mut logged = self.misbehaviour.lock();
         if logged.is_due((from, how)) {
-            let (name, reason) = (self.names.name_or_id(from), explain_misbehaviour(how));
+            let name = self.names.name_or_id(from);
+            let reason = explain_misbehaviour(how);
             warn!("remote-peer-id" = %from, ?how, "ignored a message from {name}: {reason}");
         }
     }

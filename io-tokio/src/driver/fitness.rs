@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn pause_is_known_before_the_replica_runs_and_for_a_while_after() {
-        let (fitness, at) = (SharedFitness::default(), |ms| Time::ZERO + Duration::from_millis(ms));
+        let fitness = SharedFitness::default();
+        let at = |ms| Time::ZERO + Duration::from_millis(ms);
         fitness.pauses.lock().note_turn(at(0), Some(at(100)));
         assert_eq!([599, 600].map(|ms| fitness.was_paused(at(ms))), [false, true]);
         fitness.pauses.lock().note_turn(at(3_000), Some(at(3_100)));

@@ -159,7 +159,8 @@ impl<R, S> Parts<R, S> {
         state: impl FnOnce(S) -> T,
     ) -> Parts<Q, T> {
         let Self { log, store, incoming, transport, observer, scrub_interval, clock, .. } = self;
-        let (replica, state) = (replica(self.replica), state(self.state));
+        let replica = replica(self.replica);
+        let state = state(self.state);
         Parts { replica, state, log, store, incoming, transport, observer, scrub_interval, clock }
     }
 }

@@ -41,7 +41,8 @@ where
     }
 
     fn timeout(&mut self) -> Option<Duration> {
-        let (clock, wake) = (self.common.clock, self.machine.poll_timeout());
+        let clock = self.common.clock;
+        let wake = self.machine.poll_timeout();
         self.common.fitness.pauses.lock().note_turn(clock.now(), wake.map(|it| it.at));
         self.timer.due_at = wake.map(|it| it.at);
         clock.until(wake)

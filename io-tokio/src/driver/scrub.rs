@@ -97,7 +97,9 @@ fn read_step(
     from: &[u8],
     found: &mut Checksum,
 ) -> Result<Option<Vec<u8>>, StorageFault> {
-    let (mut bytes, mut next, mut added) = (0, None, Ok(()));
+    let mut bytes = 0;
+    let mut next = None;
+    let mut added = Ok(());
     snapshot.scan(table, from, &[], &mut |key, value| {
         added = found.add(table, key, value);
         if added.is_err() {

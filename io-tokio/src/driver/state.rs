@@ -160,7 +160,9 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
 
     /// Frees the queue slots of these messages. Returns how many messages there are.
     fn release_queue_slots(&self, turn: &[ToState]) -> usize {
-        let (mut clients, mut peers, mut messages) = (0, 0, turn.len());
+        let mut clients = 0;
+        let mut peers = 0;
+        let mut messages = turn.len();
         for message in turn {
             match message {
                 ToState::Call { .. } | ToState::Read { .. } => clients += 1,

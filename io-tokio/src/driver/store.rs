@@ -120,7 +120,8 @@ impl StoreLoop {
 
     /// Returns false after [`ToStore::Stop`].
     fn take_turn(&mut self, works: impl Iterator<Item = ToStore>) -> Result<bool, StorageFault> {
-        (self.has_written, self.rows) = (false, 0);
+        self.has_written = false;
+        self.rows = 0;
         for work in works {
             match work {
                 ToStore::Batches(batches) => self.write(batches)?,
@@ -135,7 +136,8 @@ impl StoreLoop {
                     self.scrub.forget();
                     self.is_known = false;
                     // The snapshot is durable, and replaced all batches before it.
-                    (self.last, self.must_sync) = (0, false);
+                    self.last = 0;
+                    self.must_sync = false;
                 }
                 ToStore::Defragment(done) => {
                     self.sweep.ask(done, &self.common.observer, &mut *self.store);
@@ -171,7 +173,8 @@ impl StoreLoop {
     fn write(&mut self, batches: Vec<Batch>) -> Result<(), StorageFault> {
         let start = Instant::now();
         for batch in batches {
-            let (number, sync) = (batch.number, batch.sync);
+            let number = batch.number;
+            let sync = batch.sync;
             self.rows += batch.writes.len();
             if unless_damaged(self.store.write(batch))?.unwrap_or(false) {
                 self.written = Some(number);

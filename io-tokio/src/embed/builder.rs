@@ -65,7 +65,8 @@ impl Builder {
 
     /// Sets any flag of the `quorate` program, such as `flag("quota-backend-bytes", 1 << 20)`.
     pub fn flag(mut self, name: &str, value: impl ToString) -> Self {
-        let (name, value) = (name.trim_start_matches('-').to_owned(), value.to_string());
+        let name = name.trim_start_matches('-').to_owned();
+        let value = value.to_string();
         match name.as_str() {
             "data-dir" => self.data_dir = Some(value.into()),
             _ => self.flags.push((name, value)),

@@ -79,7 +79,8 @@ impl Cluster {
             let name = format!("m{number}");
             let own = builder.clone().data_dir(path.join(&name)).flag("name", name);
             let mut launch = own.at(&PEER_URLS, &peer_port).prepare()?;
-            let (own, isolated) = (peer_port.url.place.clone(), cluster.isolated.subscribe());
+            let own = peer_port.url.place.clone();
+            let isolated = cluster.isolated.subscribe();
             launch.sockets = Arc::new(Links { own, isolated });
             launch.opening.segment_bytes = Some(temporary::SEGMENT_BYTES);
             launch.opening.stands_first = number == 0;

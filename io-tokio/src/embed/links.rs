@@ -24,7 +24,8 @@ pub(super) struct Links {
 
 impl SocketSource for Links {
     fn dial<'a>(&'a self, place: &'a Address) -> Dialing<'a> {
-        let (ends, mut isolated) = ([self.own.clone(), place.clone()], self.isolated.clone());
+        let ends = [self.own.clone(), place.clone()];
+        let mut isolated = self.isolated.clone();
         let is_cut = move |all: &BTreeSet<Address>| ends.iter().any(|end| all.contains(end));
         Box::pin(async move {
             if is_cut(&isolated.borrow()) {

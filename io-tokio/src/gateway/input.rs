@@ -37,7 +37,8 @@ async fn collect<B>(mut body: B, bytes_max: usize, mut arrival: Arrival) -> Resu
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    let (mut held, mut is_too_much) = (BytesMut::new(), false);
+    let mut held = BytesMut::new();
+    let mut is_too_much = false;
     while let Some(frame) = arrival.or_refused(body.frame()).await? {
         let frame = frame.map_err(|_| Status::invalid_argument("unexpected EOF"))?;
         let Ok(data) = frame.into_data() else { continue };

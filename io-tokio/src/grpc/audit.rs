@@ -157,7 +157,8 @@ pub(super) async fn record_with_revision<T>(
 
 impl Pending {
     fn new(log: &Arc<AuditLog>, origin: &Origin, call: &'static str, detail: &str) -> Self {
-        let (user, detail) = (escape(origin.user.as_bytes()), escape(detail.as_bytes()));
+        let user = escape(origin.user.as_bytes());
+        let detail = escape(detail.as_bytes());
         let line = Line { user, address: origin.address, call, detail, ..Line::default() };
         Self { log: Arc::clone(log), line, key_accesses: Vec::new(), is_change: false }
     }

@@ -64,7 +64,8 @@ fn describe_grant(grant: &pb::AuthRoleGrantPermissionRequest) -> String {
 }
 
 fn describe_keys(key: &[u8], range_end: &[u8]) -> String {
-    let (key, end) = (String::from_utf8_lossy(key), String::from_utf8_lossy(range_end));
+    let key = String::from_utf8_lossy(key);
+    let end = String::from_utf8_lossy(range_end);
     if end.is_empty() { format!("key {key}") } else { format!("range [{key}, {end})") }
 }
 
@@ -229,7 +230,8 @@ impl ServiceContext {
     /// Issues a token to a user whose password was right.
     async fn issue(&self, user: &str, revision: u64) -> Result<pb::AuthenticateResponse, Status> {
         self.tokens.check_issuing().map_err(status)?;
-        let (name, simple_token) = (user.to_owned(), self.tokens.prefix());
+        let name = user.to_owned();
+        let simple_token = self.tokens.prefix();
         let ask = pb::InternalAuthenticateRequest { name, simple_token, ..Default::default() };
         let envelope = pb::InternalRaftRequest {
             authenticate: Some(ask.into()),

@@ -44,7 +44,8 @@ impl ServiceContext {
         request: Request<QuorateClusterRetirement>,
     ) -> Answer<QuorateClusterStatus> {
         let deadline = self.admit_change(&request).await?;
-        let (name, is_retired) = (request.get_ref().name.as_str(), !request.get_ref().undo);
+        let name = request.get_ref().name.as_str();
+        let is_retired = !request.get_ref().undo;
         if name.is_empty() {
             return Err(Status::invalid_argument("the name of the machine is missing"));
         }
@@ -71,7 +72,8 @@ impl ServiceContext {
         &self,
         request: Request<QuorateClusterResize>,
     ) -> Answer<QuorateClusterStatus> {
-        let (deadline, voters) = (self.admit_change(&request).await?, request.get_ref().voters);
+        let deadline = self.admit_change(&request).await?;
+        let voters = request.get_ref().voters;
         loop {
             let (asked, current) =
                 self.with_autopilot(|it, now| (it.resize(now, voters), it.status(now)))?;

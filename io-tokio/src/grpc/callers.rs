@@ -69,7 +69,8 @@ impl Caller {
             Kind::Watch if has_token(headers) => Kind::WatchWithLogin,
             kind => kind,
         };
-        let (library, timeout) = (library_of(headers), timeout_of(headers));
+        let library = library_of(headers);
+        let timeout = timeout_of(headers);
         Some(Self { library, kind, at: core.now(), timeout })
     }
 
@@ -85,7 +86,8 @@ impl Caller {
     fn attempt(self, core: &CoreHandle) -> Attempt {
         let Self { library, kind, at, timeout } = self;
         let here = ConnectionNumber::here();
-        let (connection, from) = (here.get(), here.address());
+        let connection = here.get();
+        let from = here.address();
         let checks_health =
             kind.is_stream() && core.fitness().health_watches.lock().contains_key(&connection);
         Attempt { connection, from, library, checks_health, kind, at, timeout }
@@ -114,13 +116,15 @@ impl Caller {
             true => (Bytes::new(), request),
             false => unary::peek(request).await,
         };
-        let (path, start) = (request.uri().path(), &start[..start.len().min(LOOKED_AT_BYTES_MAX)]);
+        let path = request.uri().path();
+        let start = &start[..start.len().min(LOOKED_AT_BYTES_MAX)];
         if is_local(path, start, context.limits.txn_ops_max) {
             return Ok(request);
         }
         let mut hasher = DefaultHasher::new();
         (path, start).hash(&mut hasher);
-        let (fitness, attempt) = (context.core.fitness(), self.attempt(&context.core));
+        let fitness = context.core.fitness();
+        let attempt = self.attempt(&context.core);
         let applied = context.core.with_facts(|facts| facts.applied);
         let (verdict, hold) = {
             let mut redirects = fitness.redirects.lock();

@@ -116,7 +116,8 @@ impl ServiceContext {
         let late = |_| status(Refusal::Timeout);
         tokio::time::timeout(PROMOTION_MAX, applied).await.map_err(late)?;
         let view = self.core.view().await.map_err(status)?;
-        let (header, members) = (view.header(Revision(0)), view.facts().members.to_vec());
+        let header = view.header(Revision(0));
+        let members = view.facts().members.to_vec();
         Ok(Response::new(pb::MemberPromoteResponse { header: Some(header), members }))
     }
 }

@@ -74,7 +74,8 @@ impl Gateways {
         if !caller.kind.is_stream() {
             return None;
         }
-        let (address, watches) = (ConnectionNumber::here().address()?, FollowedWatches::default());
+        let address = ConnectionNumber::here().address()?;
+        let watches = FollowedWatches::default();
         extensions.insert(watches.clone());
         let mut streams = self.0.lock();
         streams.last_number += 1;

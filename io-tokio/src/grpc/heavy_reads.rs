@@ -120,7 +120,8 @@ fn keys_looked_at(view: &View, request: &pb::RangeRequest) -> i64 {
     if request.count_only {
         return 1;
     }
-    let (key, range_end) = (request.key.clone(), request.range_end.clone());
+    let key = request.key.clone();
+    let range_end = request.range_end.clone();
     let count = pb::RangeRequest { key, range_end, count_only: true, ..Default::default() };
     let count = view.kv().range(&count).map_or(i64::MAX, |counted| counted.count);
     match reads::is_in_order(request) {
@@ -173,7 +174,8 @@ pub(super) fn read_small_txn(
         if by_record && !compare.range_end.is_empty() {
             return i64::MAX;
         }
-        let (key, range_end) = (compare.key.clone(), compare.range_end.clone());
+        let key = compare.key.clone();
+        let range_end = compare.range_end.clone();
         keys_looked_at(view, &pb::RangeRequest { key, range_end, ..Default::default() })
     });
     let read = request.success.iter().chain(&request.failure).map(|op| match &op.request {
@@ -183,7 +185,9 @@ pub(super) fn read_small_txn(
     if compared.chain(read).fold(0, i64::saturating_add) > SMALL_KEYS_MAX {
         return Ok(None);
     }
-    let (mut txn, mut responses, mut held) = (ReadTxn::default(), Vec::new(), 0);
+    let mut txn = ReadTxn::default();
+    let mut responses = Vec::new();
+    let mut held = 0;
     loop {
         match if_held(txn.step(view.kv(), request, &mut up_to(SMALL_BYTES_MAX, held)))? {
             None => return Ok(None),
@@ -268,7 +272,8 @@ impl ServiceContext {
         request: &pb::RangeRequest,
         mut reservation: Reservation,
     ) -> Result<Option<Response<pb::RangeResponse>>, Status> {
-        let (view, request) = (view.clone(), request.clone());
+        let view = view.clone();
+        let request = request.clone();
         let step = move |hold: &mut Hold<'_>| {
             let answer = read_range_holding(view.kv(), &request, &mut |bytes| hold(2 * bytes))?;
             let pb::RangeResponse { kvs, .. } = answer;
@@ -293,9 +298,12 @@ impl ServiceContext {
         mut reservation: Reservation,
     ) -> Result<Option<Response<pb::TxnResponse>>, Status> {
         let request = Arc::new(request.clone());
-        let (mut txn, mut pieces, mut parts) = (ReadTxn::default(), Pieces::default(), Vec::new());
+        let mut txn = ReadTxn::default();
+        let mut pieces = Pieces::default();
+        let mut parts = Vec::new();
         loop {
-            let (view, request) = (view.clone(), Arc::clone(&request));
+            let view = view.clone();
+            let request = Arc::clone(&request);
             let step = move |hold: &mut Hold<'_>| read_slice(&view, &request, txn, hold);
             let Some(slice) =
                 self.read_in_background(&mut reservation, pieces.bytes(), step).await?
@@ -333,7 +341,9 @@ fn read_slice(
     mut txn: ReadTxn,
     hold: &mut Hold<'_>,
 ) -> Result<Slice, ReadError> {
-    let (since, mut answers, mut parts) = (Instant::now(), Vec::new(), Vec::new());
+    let since = Instant::now();
+    let mut answers = Vec::new();
+    let mut parts = Vec::new();
     loop {
         let held = answers.len();
         let end = match txn.step(view.kv(), request, &mut |bytes| hold(held + 2 * bytes)) {

@@ -108,7 +108,8 @@ impl ServiceContext {
         let _span = self.inner_span("put", &request, span::of_put);
         let (mut visit, put) = self.visit("Put", request, Demand::of_put).await?;
         let mut trace = Trace::of_write("put", "/etcdserverpb.KV/Put");
-        let (key, value_bytes) = (put.key.clone(), put.value.len());
+        let key = put.key.clone();
+        let value_bytes = put.value.len();
         let answer =
             self.timed_request(&visit.credentials, Write::Put(put), &mut trace.waits).await;
         let answer = answer.and_then(|it| answer_of!(Put, it));
@@ -128,7 +129,8 @@ impl ServiceContext {
         let _span = self.inner_span("delete_range", &request, span::of_delete);
         let (mut visit, delete) = self.visit("DeleteRange", request, Demand::of_delete).await?;
         let mut trace = Trace::of_write("delete_range", "/etcdserverpb.KV/DeleteRange");
-        let (key, end) = (delete.key.clone(), delete.range_end.clone());
+        let key = delete.key.clone();
+        let end = delete.range_end.clone();
         let delete = Write::DeleteRange(delete);
         let answer: Answer<pb::DeleteRangeResponse> =
             self.write(&visit.credentials, delete, &mut trace.waits).await;

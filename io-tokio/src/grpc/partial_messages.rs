@@ -182,7 +182,8 @@ impl<B> Arriving<B> {
         message_bytes_max: usize,
         partial_messages: &PartialMessages,
     ) -> Self {
-        let (arrival, part) = (partial_messages.arrival(), Framing::default());
+        let arrival = partial_messages.arrival();
+        let part = Framing::default();
         Self { body, message_bytes_max, arrival, part, oversized: None }
     }
 

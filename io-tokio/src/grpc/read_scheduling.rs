@@ -147,7 +147,8 @@ impl Reading for pb::RangeRequest {
         }
         let is_heavy = self.is_heavy(view);
         let mut chunks = reads::pieces(view, self, PIECE_BYTES)?;
-        let (mut pieces, mut reader) = (Pieces::default(), None);
+        let mut pieces = Pieces::default();
+        let mut reader = None;
         loop {
             let (chunk, is_last);
             if is_heavy {

@@ -149,8 +149,8 @@ impl Inner {
         &self,
         request: Request<PeekedBody<Body>>,
     ) -> Result<tonic::Request<Bytes>, Response<Body>> {
-        let (most, partial_messages) =
-            (self.context.limits.message_bytes_max, &self.context.partial_messages);
+        let most = self.context.limits.message_bytes_max;
+        let partial_messages = &self.context.partial_messages;
         let request = request.map(|body| Arriving::new(body, most, partial_messages));
         let mut received = None;
         let keep = service_fn(|call| {
@@ -164,8 +164,8 @@ impl Inner {
 
     /// Passes a call to the generated server of its service.
     fn dispatch(&self, request: Request<Body>) -> Result<Answering, Status> {
-        let (most, partial_messages) =
-            (self.context.limits.message_bytes_max, &self.context.partial_messages);
+        let most = self.context.limits.message_bytes_max;
+        let partial_messages = &self.context.partial_messages;
         let request = request.map(|body| Arriving::new(body, most, partial_messages));
         let path = request.uri().path();
         Ok(match path.split('/').nth(1).unwrap_or_default() {
@@ -285,7 +285,8 @@ impl Services {
             Some(_) => self.admit(kind, request),
             None => self.admit_and_report(kind, request),
         };
-        let (since, is_over) = (Instant::now(), false);
+        let since = Instant::now();
+        let is_over = false;
         let record =
             |method| CallRecord { calls, method, since, span, visit, ending, is_over, _stream };
         let caller = caller.filter(|it| !it.kind.is_stream()).map(|it| (it, core.clone()));

@@ -62,7 +62,8 @@ pub(super) fn stream(
     context: ServiceContext,
     snapshot: Arc<dyn StateRead>,
 ) -> Result<impl Stream<Item = Result<pb::SnapshotResponse, Status>>, Status> {
-    let (method, since) = (Calls::find("/etcdserverpb.Maintenance/Snapshot"), Instant::now());
+    let method = Calls::find("/etcdserverpb.Maintenance/Snapshot");
+    let since = Instant::now();
     let turn = UNDER_WAY.try_acquire().map_err(|_| status(Refusal::RequestTooManyRequests))?;
     let (messages, made) = mpsc::channel(1);
     let work = move || {
@@ -101,7 +102,8 @@ fn make(
     messages: &mpsc::Sender<Result<SnapshotPart, Status>>,
 ) -> Result<(), StorageFault> {
     let database = BoltSnapshot::of(Arc::new(as_saved(snapshot)?))?;
-    let (version, bytes) = (database.version()?, database.bytes());
+    let version = database.version()?;
+    let bytes = database.bytes();
     info!("total-bytes" = bytes, "sending database snapshot to client");
     let mut bytes_left = bytes;
     for blob in database.with_checksum() {
@@ -109,7 +111,8 @@ fn make(
         // The checksum follows the database, and is not part of its size.
         let is_last = bytes_left == 0;
         bytes_left = bytes_left.saturating_sub(blob.len() as u64);
-        let (version, remaining_bytes) = (version.clone(), bytes_left);
+        let version = version.clone();
+        let remaining_bytes = bytes_left;
         let message = pb::SnapshotResponse { header: None, remaining_bytes, blob, version };
         if messages.blocking_send(Ok(SnapshotPart { message, is_last })).is_err() {
             return Ok(());

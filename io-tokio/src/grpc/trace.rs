@@ -210,7 +210,9 @@ impl Trace {
     fn slow_steps(&self, number: u32) -> (String, usize) {
         let done = self.steps.iter().flatten();
         let step_threshold = TRACED / u32::try_from(done.clone().count() + 1).unwrap_or(1);
-        let (mut text, mut count, mut last) = (String::new(), 0, self.since);
+        let mut text = String::new();
+        let mut count = 0;
+        let mut last = self.since;
         for (name, at) in done {
             let took = at.saturating_duration_since(last);
             last = *at;
@@ -335,7 +337,8 @@ mod tests {
 
     #[test]
     fn call_is_slow_from_the_lowest_threshold_on() {
-        let (never, took) = (Duration::MAX, Duration::from_millis(1));
+        let never = Duration::MAX;
+        let took = Duration::from_millis(1);
         assert!(SlowThresholds { apply: Duration::ZERO, unary: never }.is_slow(took));
         assert!(!SlowThresholds { apply: never, unary: never }.is_slow(took));
     }

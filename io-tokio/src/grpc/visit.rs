@@ -83,7 +83,8 @@ impl ServiceContext {
         let is_early = who.is_none();
         let user = credentials.sender(who.unwrap_or_default());
         let mut visit = self.visit_of(origin::here(headers, user), call);
-        (visit.credentials, visit.is_early) = (credentials, is_early);
+        visit.credentials = credentials;
+        visit.is_early = is_early;
         visit
     }
 
@@ -238,7 +239,8 @@ impl Visit {
             audited.end(Err(status.message()));
         }
         if status.code() != Code::Cancelled {
-            (self.load.refusals, self.refusal) = (1, Some(Box::new(status.clone())));
+            self.load.refusals = 1;
+            self.refusal = Some(Box::new(status.clone()));
         }
     }
 
@@ -301,7 +303,8 @@ impl Drop for Visit {
         self.learn_user();
         self.finish_admission();
         let Self { call, load, is_done, ref origin, .. } = *self;
-        let (accounts, key_accesses) = (self.core.accounts(), &self.demand.key_accesses[..]);
+        let accounts = self.core.accounts();
+        let key_accesses = &self.demand.key_accesses[..];
         let refusal = self.refusal.as_deref().map_or("", Status::message);
         accounts.count(origin, &CallFigures { load, key_accesses, is_done, refusal });
         let key = key_accesses.first().map_or(&[][..], |key_access| &key_access.key);

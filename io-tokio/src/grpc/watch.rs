@@ -74,7 +74,8 @@ async fn listen(
     creations: Creations,
     method: Option<usize>,
 ) -> Option<Status> {
-    let (credentials, mut messages) = (Credentials::of(&request), request.into_inner());
+    let credentials = Credentials::of(&request);
+    let mut messages = request.into_inner();
     loop {
         match messages.message().await {
             Ok(Some(message)) => {

@@ -111,8 +111,8 @@ impl OpenWatches {
             Err(status) => frame.cancel_reason = status.message().to_owned(),
             Ok(admission) if frame.canceled => {
                 admission.into_iter().for_each(|mut it| it.finish(Ending::Failed));
-                let (load, refusal) =
-                    (Load { refusals: 1, ..<_>::default() }, &frame.cancel_reason);
+                let load = Load { refusals: 1, ..<_>::default() };
+                let refusal = &frame.cancel_reason;
                 accounts.count(&origin, &CallFigures { load, refusal, ..CallFigures::default() });
                 let is_denied = refusal.contains("PermissionDenied");
                 let code = if is_denied { Code::PermissionDenied } else { Code::InvalidArgument };

@@ -136,7 +136,8 @@ impl MachinePages {
         }
         let command = request.headers().get(COMMAND).and_then(|value| value.to_str().ok());
         let command = command.unwrap_or_default().to_owned();
-        let (call, recovery) = (tonic::Request::from_http(request), &self.progress.recovery);
+        let call = tonic::Request::from_http(request);
+        let recovery = &self.progress.recovery;
         let answer = match (surface, command.as_str(), self.context.get()) {
             (Surface::Metrics, ..) => {
                 Err(Status::permission_denied("this is a metrics port; name a client port"))

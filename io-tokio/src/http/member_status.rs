@@ -11,7 +11,8 @@ use crate::version;
 /// Builds the status as JSON. IDs are strings, since many JSON readers keep only 53 bits of a
 /// number.
 pub(crate) fn member_status(view: &View, metrics: &Metrics) -> Value {
-    let (facts, counters) = (view.facts(), &view.facts().counters);
+    let facts = view.facts();
+    let counters = &view.facts().counters;
     let sync = &metrics.disk.wal_fsync;
     json!({
         "member": facts.member.to_string(),

@@ -95,7 +95,8 @@ impl ProfileBuilder {
     }
 
     fn place(&mut self, name: &str, file: &str, line: i64) -> u64 {
-        let (name, filename) = (self.text(name), self.text(file));
+        let name = self.text(name);
+        let filename = self.text(file);
         let id = self.places.len() as u64 + 1;
         let known = *self.places.entry((name, filename, line)).or_insert(id);
         if known == id {

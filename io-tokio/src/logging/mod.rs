@@ -185,7 +185,8 @@ pub(crate) fn start_with(
 ) -> io::Result<()> {
     // This reads the time zone, so it comes before the first thread.
     let mut lines = Lines::new(level, format, Writers(Vec::new()));
-    let (mut writers, mut blocking_stderr) = (Vec::new(), None);
+    let mut writers = Vec::new();
+    let mut blocking_stderr = None;
     for output in Outputs::open(outputs, rotation)?.0 {
         let is_blocking_stderr = output.may_block && output.is_stderr();
         let writer = Arc::new(start_writer(output, format, lines.offset)?);
@@ -255,7 +256,9 @@ pub fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> Box<[u8]> {
 pub fn print_line(level: &str, message: &str, fields: &[(&str, &str)]) {
     let text = |text: &str| escape_line(&Value::from(text).to_string());
     let fields = fields.iter().map(|(name, value)| format!(",{}:{}", text(name), text(value)));
-    let (level, message, fields) = (text(level), text(message), fields.collect::<String>());
+    let level = text(level);
+    let message = text(message);
+    let fields = fields.collect::<String>();
     eprintln!("{{\"level\":{level},\"msg\":{message}{fields}}}");
 }
 
@@ -274,7 +277,8 @@ fn install<W: Write + Send + 'static>(lines: Lines<W>) -> bool {
 /// the thread for ever, so that a broken member would not end.
 fn queue_panics(stderr: Arc<Writer>) {
     std::panic::set_hook(Box::new(move |panic| {
-        let (thread, trace) = (std::thread::current(), Backtrace::capture());
+        let thread = std::thread::current();
+        let trace = Backtrace::capture();
         let mut text = format!("thread '{}' {panic}\n", thread.name().unwrap_or("<unnamed>"));
         if trace.status() == BacktraceStatus::Captured {
             text.push_str(&trace.to_string());

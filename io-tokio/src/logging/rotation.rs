@@ -183,7 +183,8 @@ impl Cleaner {
     /// Deletes the oldest file if another full one does not fit. Compressed files are smaller, so
     /// more of them go, but no more than a full file takes.
     fn make_room(&self) -> io::Result<()> {
-        let (mut old, bytes_max) = (self.old()?, self.rotation.bytes_max());
+        let mut old = self.old()?;
+        let bytes_max = self.rotation.bytes_max();
         old.sort_by_key(|(_, stamp)| *stamp);
         let mut freed = 0;
         for (place, (path, _)) in old.iter().enumerate() {
@@ -201,7 +202,8 @@ impl Cleaner {
 
     /// Applies the settings to the old files. Returns whether it has deleted one.
     fn clean_up(&self, now: SystemTime) -> io::Result<bool> {
-        let (mut old, mut has_deleted) = (self.old()?, false);
+        let mut old = self.old()?;
+        let mut has_deleted = false;
         old.sort_by_key(|(_, stamp)| Reverse(*stamp));
         let age_max = Duration::from_secs(self.rotation.days_max.saturating_mul(24 * 3_600));
         // An age limit beyond the calendar means that no file is too old.
@@ -259,9 +261,11 @@ fn compress(path: &Path) -> io::Result<()> {
 
 fn write_compressed(from: &Path, to: &Path) -> io::Result<()> {
     let mut claim = Claim::begin(Work::Diagnostics, folder_of(to), 0).map_err(io::Error::other)?;
-    let (old, new) = (File::open(from)?, File::create(to)?);
+    let old = File::open(from)?;
+    let new = File::create(to)?;
     keep_access(&new, &old.metadata()?);
-    let (mut old, mut encoder) = (BufReader::new(old), GzEncoder::new(new, Compression::default()));
+    let mut old = BufReader::new(old);
+    let mut encoder = GzEncoder::new(new, Compression::default());
     while let piece @ [_, ..] = old.fill_buf()? {
         let bytes = piece.len();
         claim.ask(bytes).map_err(io::Error::other)?;

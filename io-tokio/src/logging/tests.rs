@@ -109,7 +109,8 @@ fn control_and_bidi_characters_are_escaped_in_both_formats() {
 
 #[test]
 fn file_is_told_of_the_lines_that_its_full_disk_dropped() {
-    let (file, room) = (tempfile::NamedTempFile::new().unwrap(), Arc::new(Mutex::new(2)));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let room = Arc::new(Mutex::new(2));
     let mut output = Output::open(&LogOutput::File(file.path().to_owned()), None).unwrap();
     output.room = Some(Arc::clone(&room));
     let writer = start_writer(output, LogFormat::Json, UtcOffset::UTC).unwrap();

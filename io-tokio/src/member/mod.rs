@@ -145,10 +145,12 @@ pub(crate) fn open_at(
     let fault = |fault: StorageFault| fault.what;
     let dir = sick_disk::lock(settings, opening).map_err(fault)?;
     let read_errors = sick_disk::ReadErrors::from_now(&dir);
-    let (backup, control) = (&settings.backup, &opening.backup_control);
+    let backup = &settings.backup;
+    let control = &opening.backup_control;
     let backup = backup.as_ref().map(|it| backup::Service::open(it, control, dir.member()));
     let backup = backup.transpose()?;
-    let (runtime, dialer) = (network.threads.next(), network.dialer);
+    let runtime = network.threads.next();
+    let dialer = network.dialer;
     let stored = dir.first_log().identity().read().map_err(fault)?.filter(|_| dir.is_initialised());
     let lifecycle = bootstrap::new_lifecycle(settings, stored);
     opening.progress.show(&lifecycle);
@@ -473,7 +475,8 @@ impl Snapshots for CoreSnapshots {
         from: MemberId,
         chunks: &mut dyn Iterator<Item = SnapshotChunk>,
     ) -> Result<(), String> {
-        let (mut index, mut revision) = (0, 1);
+        let mut index = 0;
+        let mut revision = 1;
         // Without its end, the snapshot is discarded.
         let chunks = chunks.map(unpack).take_while(|chunk| {
             match &chunk.chunk {

@@ -63,7 +63,8 @@ fn check_space(settings: &Settings, opening: &Opening) -> Result<(), NoSpace> {
 /// Notes the removal in the folder `member`, however many attempts that takes. Until then, the
 /// member's data keeps the machine from founding a cluster.
 pub(super) async fn note_removal(member: &Path, former: &FormerCluster) -> Stopped {
-    let (member, former) = (member.to_owned(), former.clone());
+    let member = member.to_owned();
+    let former = former.clone();
     let why = "this member was removed; the machine joins again once its disk takes writes";
     write_until_done(why, move || set_aside::note_removal(&member, &former)).await;
     Stopped::Removed
@@ -73,7 +74,8 @@ pub(super) async fn note_removal(member: &Path, former: &FormerCluster) -> Stopp
 /// restart a process that ends without the note, and that would serve until a peer connects.
 pub(super) async fn note_other_history(file: &OtherHistory, advice: &str) {
     let why = format!("{advice}. The process ends once its disk has taken a note of that");
-    let (file, advice) = (file.clone(), advice.to_owned());
+    let file = file.clone();
+    let advice = advice.to_owned();
     write_until_done(&why, move || file.create(&advice)).await;
 }
 
@@ -140,7 +142,8 @@ impl ReadErrors {
     async fn is_store_readable(&self) -> bool {
         // A shutdown drops this future, and must not wait until a large store is read.
         let waiter = Arc::new(());
-        let (folder, awaited) = (self.store.clone(), Arc::downgrade(&waiter));
+        let folder = self.store.clone();
+        let awaited = Arc::downgrade(&waiter);
         let find = move || {
             let is_skipped =
                 |path: &Path| awaited.strong_count() == 0 || Store::is_given_up(&folder, path);

@@ -65,7 +65,8 @@ impl Starting<'_> {
     }
 
     fn check_directory(&self) -> Result<(), StorageFault> {
-        let (dir, marker) = (self.dir, OtherHistory::within(self.dir.member()));
+        let dir = self.dir;
+        let marker = OtherHistory::within(self.dir.member());
         let has_log = dir.is_initialised();
         let has_rows = !has_log && dir.store().exists() && recovery::has_rows(dir)?;
         let contents = Contents { has_log, has_rows, marker: marker.read()? };
@@ -151,7 +152,8 @@ impl Starting<'_> {
         decided: &Bootstrap,
         restorer: Option<&Restorer>,
     ) -> Result<(), StorageFault> {
-        let (dir, log_settings) = (self.dir, self.opening.log_settings());
+        let dir = self.dir;
+        let log_settings = self.opening.log_settings();
         let identity = MemberIdentity { member: decided.member, cluster: decided.cluster };
         match step {
             Step::RemoveBlankLog => recovery::remove_blank_log(dir),

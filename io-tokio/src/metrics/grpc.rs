@@ -282,7 +282,8 @@ impl Collector for Calls {
             }
         }
         if self.0.is_extensive.load(Ordering::Relaxed) {
-            let (name, help) = ("grpc_server_handling_seconds", "Duration of calls");
+            let name = "grpc_server_handling_seconds";
+            let help = "Duration of calls";
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
             for (method, counts) in METHODS.iter().zip(&self.0.methods) {
                 if counts.took.count() > 0 {

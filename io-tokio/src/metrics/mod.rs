@@ -161,7 +161,8 @@ impl Metrics {
     /// Creates all metrics, with counters at zero.
     pub fn new(quota_backend_bytes: u64) -> Self {
         let mut registry = RegistryBuilder(Registry::default());
-        let (calls, clients) = (Calls::default(), Clients::default());
+        let calls = Calls::default();
+        let clients = Clients::default();
         let work = Work::new(&mut registry);
         registry.0.register_collector(Box::new(calls.clone()));
         registry.0.register_collector(Box::new(clients.clone()));

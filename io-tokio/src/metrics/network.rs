@@ -106,7 +106,8 @@ impl Network {
         let mut links = self.links.lock();
         let link = links.entry(to).or_insert_with(|| {
             let round_trip = self.round_trips.get_or_create_owned(&one("To", to));
-            let (streams, sent_at) = (AtomicUsize::new(0), AtomicU64::new(0));
+            let streams = AtomicUsize::new(0);
+            let sent_at = AtomicU64::new(0);
             Arc::new(Link { streams, sent_at, round_trip })
         });
         Arc::clone(link)
@@ -144,7 +145,8 @@ impl Network {
     /// Notes that a heartbeat was sent to a member.
     pub fn asked(&self, to: MemberId) {
         let link = self.link(to);
-        let (now, before) = (self.nanos(), link.sent_at.load(Ordering::Relaxed));
+        let now = self.nanos();
+        let before = link.sent_at.load(Ordering::Relaxed);
         let is_lost = before > 0 && now.saturating_sub(before) > LOST_AFTER.as_nanos() as u64;
         if before == 0 || is_lost {
             link.sent_at.store(now, Ordering::Relaxed);

@@ -33,7 +33,8 @@ impl Collector for Process {
         gauge("process_virtual_memory_max_bytes", "Limit of virtual memory", memory_max())?;
         let started = Some(self.started_seconds);
         gauge("process_start_time_seconds", "Start time in seconds since 1970", started)?;
-        let (open, limit) = (open_files(), files_max());
+        let open = open_files();
+        let limit = files_max();
         for prefix in ["process_open_fds", "os_fd_used"] {
             gauge(prefix, "Open file descriptors", open)?;
         }
@@ -112,7 +113,8 @@ fn memory_max() -> Option<f64> {
 fn network_bytes() -> (Option<f64>, Option<f64>) {
     let text = std::fs::read_to_string("/proc/self/net/netstat").unwrap_or_default();
     let mut lines = text.lines().filter_map(|line| line.strip_prefix("IpExt: "));
-    let (names, values) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    let names = lines.next().unwrap_or_default();
+    let values = lines.next().unwrap_or_default();
     let find = |wanted: &str| {
         let mut pairs = names.split(' ').zip(values.split(' '));
         pairs.find(|(name, _)| *name == wanted).and_then(|(_, value)| value.parse().ok())

@@ -95,7 +95,8 @@ impl Segments {
     }
 
     fn beginning(&self, segment: u64) -> Option<Beginning> {
-        let (file, mut bytes) = (File::open(self.path_of(segment, "inputs")).ok()?, Vec::new());
+        let file = File::open(self.path_of(segment, "inputs")).ok()?;
+        let mut bytes = Vec::new();
         file.take(BEGINNING_BYTES_MAX).read_to_end(&mut bytes).ok()?;
         Beginning::decode(Records::open(bytes.into()).ok()?.next()?.ok()?).ok()
     }
@@ -180,7 +181,8 @@ impl RecordFile {
     /// Creates the file. There must be none.
     pub(super) fn create(path: &Path) -> io::Result<Self> {
         let claim = Claim::begin(Work::Diagnostics, path.parent().unwrap_or(path), 0);
-        let (mut claim, header) = (claim.map_err(io::Error::other)?, header());
+        let mut claim = claim.map_err(io::Error::other)?;
+        let header = header();
         claim.ask(header.len()).map_err(io::Error::other)?;
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         file.write_all(&header)?;

@@ -133,14 +133,16 @@ impl Writer {
         let mut inputs = self.segments.begin()?;
         inputs.add(&beginning.encode_to_vec())?;
         self.inputs = Some(inputs);
-        (self.has_asked, self.resume_at) = (false, None);
+        self.has_asked = false;
+        self.resume_at = None;
         Ok(())
     }
 
     fn copy(&mut self, snapshot: Arc<dyn StateRead>) -> io::Result<()> {
         if self.inputs.is_some() {
             let path = self.segments.checkpoint();
-            let (bytes_max, hasher) = (self.segments.part_bytes_max(), self.hasher.clone());
+            let bytes_max = self.segments.part_bytes_max();
+            let hasher = self.hasher.clone();
             self.copying = Some(StoreCopy { snapshot, path, bytes_max, hasher }.start()?);
         }
         Ok(())

@@ -30,7 +30,8 @@ impl Server<'_> {
         signal: impl Future<Output = i32>,
     ) -> End {
         let settings = self.settings.into();
-        let (metrics, dialer) = (Arc::clone(&self.metrics), self.dialer.clone());
+        let metrics = Arc::clone(&self.metrics);
+        let dialer = self.dialer.clone();
         let mut server =
             MemberServer::new(&settings, metrics, dialer, self.peer_threads, self.io_threads);
         server.tokens = self.tokens.clone();

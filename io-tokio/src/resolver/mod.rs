@@ -54,7 +54,8 @@ pub(crate) fn ask_for_all(
     let mut found: BTreeMap<_, _> = hosts.map(|host| (host, Vec::new())).collect();
     let (sender, answers) = mpsc::sync_channel(found.len());
     for host in found.keys() {
-        let (host, sender) = (host.clone(), sender.clone());
+        let host = host.clone();
+        let sender = sender.clone();
         let answer = move || _ = sender.send((host.clone(), ask(&host)));
         // The system's resolver has no time limit that a caller could set.
         if thread::Builder::new().name("resolver".to_owned()).spawn(answer.clone()).is_err() {

@@ -132,7 +132,8 @@ mod tests {
             while let Ok((length, from)) = socket.recv_from(&mut bytes).await {
                 let query = Message::from_octets(&bytes[..length]).unwrap();
                 let question = query.sole_question().unwrap();
-                let (name, kind) = (question.qname().to_string(), question.qtype());
+                let name = question.qname().to_string();
+                let kind = question.qtype();
                 let code = code_of(&name, kind);
                 let mut answer = MessageBuilder::new_vec().start_answer(&query, code).unwrap();
                 if (code, kind) == (Rcode::NOERROR, Rtype::A) && !name.ends_with("empty.test") {

@@ -54,7 +54,9 @@ impl EarlyPorts {
     pub(crate) fn new(pages: MachinePages, access: &Access) -> Self {
         let pages = Arc::new(pages);
         let port = |surface, access| {
-            let (pages, successor, served) = (pages.clone(), OnceLock::new(), Arc::default());
+            let pages = pages.clone();
+            let successor = OnceLock::new();
+            let served = Arc::default();
             Arc::new(EarlyPort { surface, access, pages, successor, served })
         };
         Self {
@@ -176,7 +178,8 @@ impl Router for EarlyPort {
         if let Some(port) = self.successor.get() {
             return port.options();
         }
-        let (http2, traffic) = (Http2::with_streams(0), Traffic::default());
+        let http2 = Http2::with_streams(0);
+        let traffic = Traffic::default();
         PortOptions { http2, traffic, has_http1: true, warns_of_proxies: false }
     }
 }

@@ -361,7 +361,8 @@ async fn settled(core: &CoreHandle) {
 
 /// Updates the transport's list of members from the newest view.
 async fn follow_members(core: &CoreHandle, peers: &Peers) {
-    let (mut known, mut gone) = (Arc::from([]), Arc::from([]));
+    let mut known = Arc::from([]);
+    let mut gone = Arc::from([]);
     loop {
         let (members, removed) =
             core.with_facts(|facts| (facts.members.clone(), facts.removed.clone()));
@@ -414,7 +415,8 @@ async fn follow_removal(core: &CoreHandle, connections: &Connections) {
 /// Transfers leadership, if this member leads and another voter exists.
 async fn hand_over(core: &CoreHandle, election_timeout: Duration) {
     let leader = || core.with_facts(|facts| facts.role.leader).unwrap_or(MemberId(0));
-    let (own, before) = (core.with_facts(|facts| facts.member), leader());
+    let own = core.with_facts(|facts| facts.member);
+    let before = leader();
     if !core.with_facts(|facts| facts.role.is_leader) {
         info!(
             "local-member-id" = %own, "current-leader-member-id" = %before,

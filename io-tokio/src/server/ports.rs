@@ -85,7 +85,8 @@ impl Keyrings {
         let open = |what, security: &Security, derived: &Option<Derived>| {
             Keyring::open_with(what, security.clone(), derived.clone()).map(Arc::new)
         };
-        let (client, derived) = (&settings.client_security, &settings.from_secret);
+        let client = &settings.client_security;
+        let derived = &settings.from_secret;
         let can_serve = client.can_serve() || derived.client.is_some();
         Ok(Self {
             client: can_serve.then(|| open("client", client, &derived.client)).transpose()?,

@@ -77,7 +77,8 @@ impl<G: Grpc, P: HttpResponder> Router for Port<G, P> {
     }
 
     fn options(&self) -> PortOptions {
-        let (has_http1, warns_of_proxies) = (self.pages.is_some(), self.etcd.is_some());
+        let has_http1 = self.pages.is_some();
+        let warns_of_proxies = self.etcd.is_some();
         PortOptions {
             http2: self.http2,
             traffic: self.traffic.clone(),

@@ -100,7 +100,8 @@ impl Authority {
         }
         let lifetime = lifetime.try_into().unwrap_or(time::Duration::MAX);
         params.not_after = params.not_after.min(OffsetDateTime::now_utc().saturating_add(lifetime));
-        (params.is_ca, params.use_authority_key_identifier_extension) = (IsCa::ExplicitNoCa, true);
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = purposes;
         let key = KeyPair::generate().map_err(cannot_issue)?;

@@ -43,7 +43,8 @@ impl Shown {
         let end = cert.validity().not_after.timestamp();
         let is_near = cert.validity().time_to_expiration().is_some_and(|left| left < NEAR);
         if is_near && !self.0.contains_key(&end) && self.0.len() < TIMES_MAX {
-            let (subject, until) = (cert.subject().to_string(), cert.validity().not_after);
+            let subject = cert.subject().to_string();
+            let until = cert.validity().not_after;
             info!(subject, %until, "a client's certificate expires soon");
         }
         let in_use = self.0.remove(&end).map(|(in_use, _)| in_use).unwrap_or_default();

@@ -239,10 +239,12 @@ impl Keyring {
                 .then(|| Material::build(&self.security, self.derived.as_ref(), &contents));
             Ok((contents, built.transpose()?))
         });
-        (seen.stamps, seen.are_at_rest) = (stamps, are_at_rest);
+        seen.stamps = stamps;
+        seen.are_at_rest = are_at_rest;
         match loaded {
             Ok((contents, Some(material))) => {
-                (seen.contents, seen.last_error) = (contents, None);
+                seen.contents = contents;
+                seen.last_error = None;
                 let secret = material.issued.as_ref().map(|it| &it.fingerprints);
                 info!(connections = self.what, secret, "TLS files have changed and are in use");
                 for remark in &material.remarks {

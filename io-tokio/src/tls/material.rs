@@ -181,7 +181,8 @@ fn load_pair(
 ) -> Result<Arc<CertifiedKey>, String> {
     let chain = certificates(&pair.cert, cert)?;
     let key = private_key(&pair.key, key)?;
-    let (cert, key_file) = (&pair.cert, &pair.key);
+    let cert = &pair.cert;
+    let key_file = &pair.key;
     CertifiedKey::from_der(chain, key, provider).map(Arc::new).map_err(|error| match error {
         Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => format!(
             "the private key in {key_file} does not belong to the certificate in {cert}; use two \
@@ -199,7 +200,8 @@ fn load_pair(
 
 /// Warns of a certificate outside its validity, since others may not say why they refuse it.
 fn remark_on_time((pair, loaded): (&Option<Pair>, &Option<Arc<CertifiedKey>>)) -> Option<String> {
-    let (pair, loaded) = (pair.as_ref()?, loaded.as_ref()?);
+    let pair = pair.as_ref()?;
+    let loaded = loaded.as_ref()?;
     let (_, cert) = X509Certificate::from_der(loaded.cert.first()?).ok()?;
     (!cert.validity().is_valid()).then(|| {
         format!(

@@ -100,7 +100,8 @@ impl Protocol {
     /// Parses suite names separated by commas; also returns the names that Go knows and that are
     /// not supported here. The error is an unknown name.
     pub fn parse_suites(names: &str) -> Result<(Vec<CipherSuite>, Vec<&'static str>), &str> {
-        let (mut suites, mut unspoken) = (Vec::new(), Vec::new());
+        let mut suites = Vec::new();
+        let mut unspoken = Vec::new();
         for name in names.split(',').map(str::trim).filter(|name| !name.is_empty()) {
             if let Some((_, suite)) = SUITES.iter().find(|(known, _)| *known == name) {
                 suites.push(*suite);

@@ -51,7 +51,9 @@ impl SecretFile {
             format!("{why}; copy the file of the other members, or run `quorate secret new`")
         };
         let (text, ..) = encoding_rs::UTF_8.decode(bytes);
-        let (mut current, mut next, mut previous) = (None, None, None);
+        let mut current = None;
+        let mut next = None;
+        let mut previous = None;
         let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
         for words in lines.flat_map(str::split_whitespace).collect::<Vec<_>>().chunks(3) {
             let (place, word) = match *words {

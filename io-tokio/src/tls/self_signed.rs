@@ -38,7 +38,8 @@ pub struct SelfMade {
 impl SelfMade {
     /// Returns the files, and creates them if they do not exist.
     pub(super) fn pair(&self) -> Result<Pair, String> {
-        let (cert, key) = (self.dir.join("cert.pem"), self.dir.join("key.pem"));
+        let cert = self.dir.join("cert.pem");
+        let key = self.dir.join("key.pem");
         if !(is_there(&cert) && is_there(&key)) {
             self.make(&cert, &key).map_err(|error| {
                 let dir = self.dir.display();

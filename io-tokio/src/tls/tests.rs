@@ -384,7 +384,8 @@ async fn members_with_self_signed_certificates_trust_each_other() {
         }),
         ..Security::default()
     };
-    let (a, b) = (keyring(made("a")), keyring(made("b")));
+    let a = keyring(made("a"));
+    let b = keyring(made("b"));
     let met = meet_as(&a, &b, "elsewhere.test").await;
     assert_eq!(met.server.unwrap(), None);
     let shown = met.client.unwrap();
@@ -400,10 +401,8 @@ async fn members_with_self_signed_certificates_trust_each_other() {
 fn unusable_files_are_refused_with_advice() {
     let dir = TempDir::new().unwrap();
     let authority = Authority::new(dir.path(), "ca");
-    let (a, b) = (
-        authority.issue("a", &CertificateSpec::default()),
-        authority.issue("b", &CertificateSpec::default()),
-    );
+    let a = authority.issue("a", &CertificateSpec::default());
+    let b = authority.issue("b", &CertificateSpec::default());
     let file = |name: &str, bytes: &[u8]| {
         let path = dir.path().join(name);
         fs::write(&path, bytes).unwrap();

@@ -181,7 +181,8 @@ impl Verifier {
         now: UnixTime,
         purpose: Purpose,
     ) -> Result<(), Error> {
-        let (trusted, refused) = (self.trusted(), Cell::new(None));
+        let trusted = self.trusted();
+        let refused = Cell::new(None);
         // After a refusal, webpki looks for another path.
         let check = |path: &VerifiedPath<'_>| {
             trusted.check_path(path, now, purpose).map_err(|why| {
@@ -190,7 +191,8 @@ impl Verifier {
             })
         };
         let cert = EndEntityCert::try_from(leaf).map_err(refusal)?;
-        let (all, roots) = (self.algorithms.all, &trusted.roots.roots);
+        let all = self.algorithms.all;
+        let roots = &trusted.roots.roots;
         let path = cert.verify_for_usage(all, roots, issuers, now, purpose, None, Some(&check));
         path.map(drop).map_err(|error| refused.take().map_or_else(|| refusal(error), Error::from))
     }
@@ -247,13 +249,16 @@ fn check_trusted(
 fn check_time(cert: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
     let seconds = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     let now = ASN1Time::from_timestamp(seconds).map_err(|_| BAD)?;
-    let (not_before, not_after) = (cert.validity().not_before, cert.validity().not_after);
+    let not_before = cert.validity().not_before;
+    let not_after = cert.validity().not_after;
     if now < not_before {
-        let (time, not_before) = (unix(now), unix(not_before));
+        let time = unix(now);
+        let not_before = unix(not_before);
         return Err(CertificateError::NotValidYetContext { time, not_before });
     }
     if now > not_after {
-        let (time, not_after) = (unix(now), unix(not_after));
+        let time = unix(now);
+        let not_after = unix(not_after);
         return Err(CertificateError::ExpiredContext { time, not_after });
     }
     Ok(())

@@ -55,7 +55,8 @@ fn every_method_signs_and_verifies() {
             assert_eq!(public.check_issuing(), Err(Refusal::VerifyOnlyKey));
         }
         // Changes one letter of the claims, then one of the signature.
-        let (at, last) = (token.find('.').unwrap() + 3, token.len() - 3);
+        let at = token.find('.').unwrap() + 3;
+        let last = token.len() - 3;
         for place in [at, last] {
             let mut forged = token.clone().into_bytes();
             forged[place] = if forged[place] == b'A' { b'B' } else { b'A' };
@@ -105,7 +106,8 @@ fn keys_that_do_not_fit_are_named() {
     let dir = pairs();
     let open = |method, public: Option<&str>, private: Option<&str>| {
         let file = |name: Option<&str>| name.map(|name| dir.path().join(name));
-        let (public_key, private_key) = (file(public), file(private));
+        let public_key = file(public);
+        let private_key = file(private);
         let options = JwtOptions { method, public_key, private_key, ttl: Duration::ZERO };
         Tokens::open(&TokenKind::Jwt(options)).err().unwrap_or_default()
     };

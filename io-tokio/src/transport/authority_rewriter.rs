@@ -76,7 +76,8 @@ impl AuthorityRewriter {
             held.extend_from_slice(read);
         }
         let bytes = if is_in_place { read } else { &held[..] };
-        let (mut at, mut kept) = (0, 0);
+        let mut at = 0;
+        let mut kept = 0;
         while at < bytes.len() {
             match self.step(&bytes[at..]) {
                 None => break,
@@ -137,7 +138,8 @@ impl AuthorityRewriter {
     /// few large ones, since the library limits their number.
     fn rewrite(&mut self, first: [u8; FRAME_HEAD_BYTES], frames: &[u8]) -> Option<Step> {
         let (frame, mut rest) = frames.split_at(frame_bytes(&first));
-        let (flags, mut payload) = (first[4], &frame[FRAME_HEAD_BYTES..]);
+        let flags = first[4];
+        let mut payload = &frame[FRAME_HEAD_BYTES..];
         if flags & PADDED != 0 {
             let (padding, padded) = payload.split_first()?;
             payload = &padded[..padded.len().checked_sub(usize::from(*padding))?];
@@ -169,7 +171,8 @@ fn frame_bytes(head: &[u8; FRAME_HEAD_BYTES]) -> usize {
 
 /// Makes the frames for this payload, with the stream and flags of `first`, but without padding.
 fn encode(first: [u8; FRAME_HEAD_BYTES], mut payload: &[u8]) -> Vec<u8> {
-    let (mut kind, mut flags) = (HEADERS, first[4] & !(PADDED | END_HEADERS));
+    let mut kind = HEADERS;
+    let mut flags = first[4] & !(PADDED | END_HEADERS);
     let mut frames = Vec::with_capacity(FRAME_HEAD_BYTES + payload.len());
     loop {
         let (piece, rest) = payload.split_at(payload.len().min(FRAME_BYTES_MAX));
@@ -180,7 +183,9 @@ fn encode(first: [u8; FRAME_HEAD_BYTES], mut payload: &[u8]) -> Vec<u8> {
         if rest.is_empty() {
             return frames;
         }
-        (kind, flags, payload) = (CONTINUATION, 0, rest);
+        kind = CONTINUATION;
+        flags = 0;
+        payload = rest;
     }
 }
 
@@ -203,7 +208,8 @@ mod tests {
     /// Filters these frames after a preface, read in pieces of this size.
     fn filtered(frames: &[Vec<u8>], size: usize) -> Vec<u8> {
         let sent = [vec![b'P'; PREFACE_BYTES], frames.concat()].concat();
-        let (mut rewriter, mut passed) = (AuthorityRewriter::default(), Vec::new());
+        let mut rewriter = AuthorityRewriter::default();
+        let mut passed = Vec::new();
         for read in sent.chunks(size) {
             let mut ready = BytesMut::new();
             let kept = rewriter.filter(read, &mut ready);

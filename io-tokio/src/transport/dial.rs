@@ -258,7 +258,8 @@ impl Dialer {
 
     /// Waits for the first answer on a new connection.
     pub(super) async fn await_answer<F: Future>(&self, answer: F) -> Result<F::Output, DialError> {
-        let (handshake, why) = (self.timeout.handshake, "the server may still be starting");
+        let handshake = self.timeout.handshake;
+        let why = "the server may still be starting";
         let late = |_| format!("connected, but no answer within {handshake:?}; {why}");
         timeout(handshake, answer).await.map_err(late).map_err(DialError::Silent)
     }

@@ -45,7 +45,8 @@ pub(super) struct Reconnect {
 
 impl Reconnect {
     pub(super) fn listen(connection: ConnectionNumber) -> Self {
-        let (number, asked) = (connection.get(), Arc::<Notify>::default());
+        let number = connection.get();
+        let asked = Arc::<Notify>::default();
         LISTENERS.lock().insert(number, asked.clone());
         Self { number, opened_at: Instant::now(), asked }
     }
@@ -73,7 +74,8 @@ mod tests {
 
     #[tokio::test]
     async fn young_connection_makes_way_later_and_is_then_forgotten() {
-        let (number, age_min) = (ConnectionNumber::next(), Redirects::CONNECTION_AGE_MIN);
+        let number = ConnectionNumber::next();
+        let age_min = Redirects::CONNECTION_AGE_MIN;
         let reconnect = Reconnect::listen(number);
         number.ask_to_reconnect();
         tokio::time::timeout(90 * age_min, reconnect.until_due()).await.unwrap();

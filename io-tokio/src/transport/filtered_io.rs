@@ -41,11 +41,13 @@ impl<T> FilteredIo<T> {
 
     /// Adds what an HTTP/2 server needs, for a client at this address.
     pub(super) fn for_http2(self, pings: Option<Pings>, from: Option<SocketAddr>) -> Self {
-        let (mut rewriter, mut rest) = (AuthorityRewriter::default(), BytesMut::new());
+        let mut rewriter = AuthorityRewriter::default();
+        let mut rest = BytesMut::new();
         let mut ready = self.ready;
         ready.truncate(rewriter.filter(&ready, &mut rest));
         ready.unsplit(rest);
-        let (answers, resets) = (pings.as_ref().map(Pings::answers), Some(Resets::new(from)));
+        let answers = pings.as_ref().map(Pings::answers);
+        let resets = Some(Resets::new(from));
         Self { io: self.io, ready, rewriter: Some(rewriter), pings, answers, resets }
     }
 }

@@ -249,7 +249,8 @@ impl Handshake<'_> {
         };
         let since = tokio::time::Instant::now();
         let hello = tokio::time::timeout(HANDSHAKE_MAX, self.read_hello(io, &head)).await;
-        let (hello, rest) = (hello.map_err(late)??, HANDSHAKE_MAX.saturating_sub(since.elapsed()));
+        let hello = hello.map_err(late)??;
+        let rest = HANDSHAKE_MAX.saturating_sub(since.elapsed());
         // Some clients of gRPC take a connection for ready as soon as the handshake ends.
         if hello.client_hello().alpn().is_some_and(|mut names| names.all(|name| name != HTTP1)) {
             self.await_service().await?;

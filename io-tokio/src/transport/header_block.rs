@@ -52,7 +52,9 @@ impl HeaderTable {
         block: &'a [u8],
         bytes_max: usize,
     ) -> Option<Cow<'a, [u8]>> {
-        let (mut reader, mut written, mut copied) = (Reader { block, at: 0 }, Vec::new(), 0);
+        let mut reader = Reader { block, at: 0 };
+        let mut written = Vec::new();
+        let mut copied = 0;
         while let Some(&first) = block.get(reader.at) {
             let start = reader.at;
             let kind = match first {
@@ -65,7 +67,8 @@ impl HeaderTable {
             if kind == TABLE_SIZE {
                 continue;
             }
-            let (index_end, own_index) = (reader.at, self.own_index(index));
+            let index_end = reader.at;
+            let own_index = self.own_index(index);
             if !self.is_valid(kind, index, &mut reader)? {
                 written.extend_from_slice(&block[copied..start]);
                 written.extend_from_slice(SUBSTITUTE);
@@ -123,7 +126,8 @@ fn bit(index: usize) -> u128 {
 
 /// Appends an index that begins in the low `bits` of `first`. Indices are below 256.
 fn encode_number(out: &mut Vec<u8>, first: u8, bits: u32, index: usize) {
-    let (max, index) = ((1_u8 << bits) - 1, index as u8);
+    let max = (1_u8 << bits) - 1;
+    let index = index as u8;
     out.push(first & !max | index.min(max));
     match index.checked_sub(max) {
         None => {}

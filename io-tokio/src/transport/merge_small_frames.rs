@@ -94,7 +94,9 @@ impl Merger {
     /// Merges frames in place; returns how many bytes remain.
     fn merge(&mut self, bytes: &mut [u8]) -> usize {
         // Bytes examined, bytes already copied or merged, and the position for the next ones.
-        let (mut seen, mut done, mut kept) = (0, 0, 0);
+        let mut seen = 0;
+        let mut done = 0;
+        let mut kept = 0;
         loop {
             let mut rest = &bytes[seen..];
             let head = self.frame_headers.next(&mut rest);

@@ -110,10 +110,8 @@ mod tests {
     #[tokio::test]
     async fn idle_time_counts_from_the_last_data() {
         let pending_connections = PendingConnections::new(2);
-        let (first, second) = (
-            pending_connections.enter().await.unwrap(),
-            pending_connections.enter().await.unwrap(),
-        );
+        let first = pending_connections.enter().await.unwrap();
+        let second = pending_connections.enter().await.unwrap();
         let silent = tokio::spawn(async move { second.wait_for(pending::<()>()).await });
         tokio::task::yield_now().await;
         assert_eq!(first.wait_for(ready(1)).await, Some(1));

@@ -9,7 +9,8 @@ use tonic::Status;
 /// Removes the needless escapes from the error text in these headers or trailers.
 pub(super) fn unescape(headers: &mut HeaderMap) {
     let Some(value) = headers.get_mut(Status::GRPC_MESSAGE) else { return };
-    let (mut plain, mut rest) = (Vec::new(), value.as_bytes());
+    let mut plain = Vec::new();
+    let mut rest = value.as_bytes();
     while let [first, after @ ..] = rest {
         // HTTP/2 allows no space at either end of a value.
         let is_at_an_end = plain.is_empty() || rest.len() == 3;

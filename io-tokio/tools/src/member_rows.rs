@@ -33,11 +33,14 @@ pub(crate) fn compare(stored: &Members, effective: &Members) -> Vec<String> {
             continue;
         };
         if row.is_learner != member.is_learner {
-            let (label, stored, real) = (label(member), role(row), role(member));
+            let label = label(member);
+            let stored = role(row);
+            let real = role(member);
             differences.push(format!("the database has the {real} {label} as a {stored}"));
         }
         if row.peer_urls != member.peer_urls {
-            let (label, stored) = (label(member), row.peer_urls.join(","));
+            let label = label(member);
+            let stored = row.peer_urls.join(",");
             differences.push(format!("the database has member {label} at its old URL {stored}"));
         }
     }

@@ -51,7 +51,8 @@ fn refusal(tree: &Command, line: &str, called: Called) -> Option<String> {
 
 #[test]
 fn every_mistyped_subcommand_is_refused_with_the_nearest() {
-    let (tree, mut count) = (tree(), 0);
+    let tree = tree();
+    let mut count = 0;
     walk("", &tree, &mut |path, command| {
         let Some((tool, below)) = path.split_once(' ') else { return };
         for line in [format!("{path}x"), format!("{tool} help {below}x")] {
@@ -85,7 +86,8 @@ fn synonyms_and_abbreviations_are_suggested() {
 
 #[test]
 fn every_command_refuses_stray_operands() {
-    let (tree, mut uncounted) = (tree(), Vec::new());
+    let tree = tree();
+    let mut uncounted = Vec::new();
     walk("", &tree, &mut |path, _| {
         if refusal(&tree, &format!("{path} 1 2 3 4 5"), Called::Quorate).is_none() {
             uncounted.push(path.to_owned());
@@ -111,7 +113,8 @@ fn every_command_refuses_stray_operands() {
 
 #[test]
 fn every_number_is_read_as_people_mean_it_or_refused() {
-    let (tree, mut count) = (tree(), 0);
+    let tree = tree();
+    let mut count = 0;
     walk("", &tree, &mut |path, command| {
         let kinds = [TypeId::of::<i64>(), TypeId::of::<u64>()];
         let is_number = |arg: &&Arg| kinds.iter().any(|it| arg.get_value_parser().type_id() == *it);

@@ -23,7 +23,8 @@ pub(crate) fn end(test: &str) -> String {
 /// Adds a line to the output of the test whose name this thread has. Any other thread may belong to
 /// any running test, so its line is added to all. Returns false if the caller must print the line.
 pub fn is_captured(line: &str) -> bool {
-    let (thread, mut outputs) = (thread::current(), outputs());
+    let thread = thread::current();
+    let mut outputs = outputs();
     let owner = thread.name().filter(|name| outputs.contains_key(name));
     for (test, output) in outputs.iter_mut() {
         if owner.is_none_or(|owner| owner == *test) {

@@ -23,7 +23,8 @@ pub(crate) fn apply(
     }
     let is_left_out = |trial: &&Trial| selections.iter().all(|it| it.is_filtered_out(trial));
     arguments.skip = trials.iter().filter(is_left_out).map(|it| it.name().to_owned()).collect();
-    (arguments.filter, arguments.exact) = (None, true);
+    arguments.filter = None;
+    arguments.exact = true;
     Ok(())
 }
 

@@ -234,7 +234,8 @@ impl Test {
 
     /// Runs the function on a new thread with the test's name.
     fn run(&self, captures: bool) -> Result<Completion, Failed> {
-        let (name, function) = (self.name(), self.function);
+        let name = self.name();
+        let function = self.function;
         if captures {
             capture::begin(name);
         }

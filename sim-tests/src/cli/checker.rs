@@ -101,7 +101,8 @@ fn spawn() -> io::Result<Child> {
 /// The failure of a child that has ended without an answer.
 fn describe_end(child: &mut Child) -> io::Result<(u8, String, String, u64)> {
     let said = child.stderr.take().map(io::read_to_string).transpose()?.unwrap_or_default();
-    let (status, last) = (child.wait()?, said.lines().last().unwrap_or_default());
+    let status = child.wait()?;
+    let last = said.lines().last().unwrap_or_default();
     let text = format!("Crash, {ABORT}: the simulator ends with {status}: {last}");
     Ok((Found::Crash as u8, ABORT.into(), text, u64::MAX))
 }

@@ -30,7 +30,8 @@ pub(super) struct Sizes {
 impl Sizes {
     /// The schedule of a seed.
     pub(super) fn draw<S: Scenario>(&self, seed: u64) -> Schedule {
-        let (nodes, seconds) = (Shape::R3.nodes, Shape::R3.seconds);
+        let nodes = Shape::R3.nodes;
+        let seconds = Shape::R3.seconds;
         let usual = shape(self.nodes.unwrap_or(nodes), self.seconds.unwrap_or(seconds));
         let mut drawn = match self.calm {
             true => Schedule::new(Plan::calm(seed, usual), Vec::new()),

@@ -85,7 +85,8 @@ pub(super) struct RunArgs {
 impl RunArgs {
     /// The schedule of a failure, and the command that replays it. A mutation gets a file for that.
     fn keep<S: Scenario>(&self, group: &Group) -> Result<(Schedule, String), std::io::Error> {
-        let (program, seed) = (invocation::program(), group.first.seed);
+        let program = invocation::program();
+        let seed = group.first.seed;
         let Some(mutation) = group.mutation.clone() else {
             let command = format!("{program} replay {seed}{}", self.sizes.flags());
             return Ok((self.sizes.draw::<S>(seed), command));
@@ -223,7 +224,8 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
     args.junit.iter().chain(&args.json).try_for_each(|path| write_file(path, ""))?;
     let bar = progress(total);
     let sum = Mutex::new(Sum { failures, ..Sum::default() });
-    let (began, began_cpu) = (Instant::now(), cpu_time());
+    let began = Instant::now();
+    let began_cpu = cpu_time();
     let each_minute = EachMinute::start();
     // The first seed runs even without time, so that `--minutes 0` checks something.
     let is_in_time = |seed: &u64| {
@@ -305,7 +307,9 @@ impl Sum {
                     summary.map_or_else(String::new, |it| it.to_string())
                 }
             };
-            let (seed, seeds, is_known) = (*seed, group.seeds, group.is_known);
+            let seed = *seed;
+            let seeds = group.seeds;
+            let is_known = group.is_known;
             let exit_code = *found as u8;
             Ok(Case { signature, seed, seeds, is_known, exit_code, text, summary, command })
         });

@@ -61,7 +61,8 @@ impl Failures {
             Some(group) => {
                 group.seeds += 1;
                 if failure.seed < group.first.seed {
-                    (group.first, group.mutation) = (failure, mutation);
+                    group.first = failure;
+                    group.mutation = mutation;
                 }
             }
         }

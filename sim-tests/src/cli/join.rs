@@ -44,7 +44,8 @@ pub(super) struct JoinArgs {
 /// Runs seeds until one fails, and prints what has happened in them.
 pub(super) fn run(args: &JoinArgs) -> io::Result<Found> {
     signals::catch()?;
-    let (counts, failures) = (Mutex::new(BTreeMap::<_, u64>::new()), Mutex::new(BTreeMap::new()));
+    let counts = Mutex::new(BTreeMap::<_, u64>::new());
+    let failures = Mutex::new(BTreeMap::new());
     run_until(args.jobs, args.seed.map_or(0..=args.seeds - 1, |seed| seed..=seed), |seed| {
         let outcome = if args.seed.is_some() { join::run(seed) } else { join::run_quietly(seed) };
         if args.seed.is_some() {
@@ -76,7 +77,8 @@ pub(super) fn run(args: &JoinArgs) -> io::Result<Found> {
         say("nothing failed");
         return Ok(Found::Nothing);
     };
-    let (seed, program) = (failure.seed, invocation::program());
+    let seed = failure.seed;
+    let program = invocation::program();
     say(&format!("seed {seed}: {}", failure.text));
     say(&format!("see what led to it:  {program} replay {seed}"));
     say(&format!("read the log lines:  {program} join {number}"));

@@ -47,7 +47,8 @@ struct Sum {
 
 /// Runs the seeds and prints the totals.
 pub(super) fn explore(args: &OnMadsimArgs) -> Result<Found, io::Error> {
-    let (began, sum) = (Instant::now(), Mutex::new(Sum::default()));
+    let began = Instant::now();
+    let sum = Mutex::new(Sum::default());
     run_until(args.jobs, args.start..args.start.saturating_add(args.seeds), |seed| {
         note(seed, ask_both(&plan(seed, args.nodes, args.seconds)), &sum) && !args.keep_going
     });
@@ -70,7 +71,8 @@ pub(super) fn explore(args: &OnMadsimArgs) -> Result<Found, io::Error> {
 
 /// Adds a seed's results to the totals. Returns true if the seed failed in either run.
 fn note(seed: u64, opinions: Opinions, sum: &Mutex<Sum>) -> bool {
-    let (agree, Opinions { world, world_answered, trial }) = (opinions.agree(), opinions);
+    let agree = opinions.agree();
+    let Opinions { world, world_answered, trial } = opinions;
     let is_sound = agree && world.is_none();
     let mut sum = lock(sum);
     sum.seeds += 1;
@@ -85,7 +87,9 @@ fn note(seed: u64, opinions: Opinions, sum: &Mutex<Sum>) -> bool {
     for (name, violation) in [("world ", world), ("madsim", trial.violation)] {
         match violation {
             Some(it) if !is_sound => {
-                let (verdict, oracle, what) = (it.verdict, it.oracle, it.what);
+                let verdict = it.verdict;
+                let oracle = it.oracle;
+                let what = it.what;
                 say(&format!("seed {seed}: {name} {verdict:?}, {oracle}: {what}"));
             }
             None if !is_sound => say(&format!("seed {seed}: {name} no failure")),

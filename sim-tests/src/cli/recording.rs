@@ -103,7 +103,8 @@ fn describe(segment: &SegmentReport) -> Vec<String> {
     if release.is_empty() {
         text.push(format!("{name}:"));
     } else {
-        let (from, until) = (time(*from), time(*until));
+        let from = time(*from);
+        let until = time(*until);
         text.push(format!("{name}: recorded by {release} from {from} to {until}"));
     }
     match &segment.origin {
@@ -116,7 +117,8 @@ fn describe(segment: &SegmentReport) -> Vec<String> {
         Origin::Missing(why) => text.push(format!("  skipped: {why}")),
     }
     if !matches!(segment.origin, Origin::Missing(_)) {
-        let (index, digest) = (applied.index, applied.digest);
+        let index = applied.index;
+        let digest = applied.digest;
         let state = match segment.has_hashed_values {
             true => "hashed values".to_owned(),
             false => format!("digest {digest:016x}"),
@@ -148,7 +150,8 @@ fn end(end: &End) -> String {
                 }
                 None => "no entry".to_owned(),
             };
-            let (recorded, replayed) = (state(recorded), state(replayed));
+            let recorded = state(recorded);
+            let replayed = state(replayed);
             format!("DIFFERENT: the last event applied {replayed}; recorded is {recorded}")
         }
     }

@@ -87,12 +87,16 @@ fn swarm(Schedule { plan, setup, .. }: &Schedule) -> String {
     let fault_profile = plan.fault_profile.fields().filter(|(_, value)| *value > 0);
     let fault_profile: Vec<_> =
         fault_profile.map(|(name, value)| format!("{} {value}", schedule_key(name))).collect();
-    let (seed, quorum) = (plan.seed, plan.quorum);
-    let (faults, fault_profile) = (faults.join(", "), fault_profile.join(", "));
+    let seed = plan.seed;
+    let quorum = plan.quorum;
+    let faults = faults.join(", ");
+    let fault_profile = fault_profile.join(", ");
     let mut setup: Vec<_> = setup.iter().map(|setup| setup.word()).collect();
     let mut named = std::collections::BTreeSet::new();
     setup.retain(|word| named.insert(*word));
-    let (nodes, seconds, setup) = (plan.shape.nodes, plan.shape.seconds, setup.join(", "));
+    let nodes = plan.shape.nodes;
+    let seconds = plan.shape.seconds;
+    let setup = setup.join(", ");
     format!(
         "seed {seed}, quorum {quorum:#b}\n{nodes} members for {seconds} s, setup: {setup}\n\
          fault profile: {fault_profile}\nfaults: {faults}"

@@ -37,7 +37,8 @@ impl Result<'_> {
     /// skipped. The first case has an error if the run was cut short.
     pub(super) fn junit(&self) -> String {
         let known = self.cases.iter().filter(|case| case.is_known).count();
-        let (tests, failures) = (1 + self.cases.len(), self.cases.len() - known);
+        let tests = 1 + self.cases.len();
+        let failures = self.cases.len() - known;
         let Self { seeds, first_seed, wall_seconds, .. } = self;
         let (errors, end) = match self.signal {
             Some(signal) => (1, format!("><error message=\"ended by {signal}\"/></testcase>")),
@@ -52,7 +53,8 @@ impl Result<'_> {
              time=\"{wall_seconds}\"{end}\n"
         );
         for case in &self.cases {
-            let (name, text) = (escape(case.signature), escape(case.text));
+            let name = escape(case.signature);
+            let text = escape(case.text);
             let body = escape(&format!("{}\n\n{}\n", case.summary, case.command));
             let result = match case.is_known {
                 true => format!("<skipped message=\"known failure: {text}\"/>"),

@@ -36,7 +36,8 @@ pub(super) fn show<S: Scenario>(args: &ShowArgs) -> Result<Found, io::Error> {
         return Err(about(&path, "the page would replace the schedule: give --write another name"));
     }
     let schedule = args.chosen.load::<S>()?;
-    let (account, plan) = (explain::<S>(&schedule, usize::MAX), schedule.plan);
+    let account = explain::<S>(&schedule, usize::MAX);
+    let plan = schedule.plan;
     write_file(&path, &draw(&plan, &account))?;
     if let Some(failure) = &account.failure {
         say(&format!("seed {}: {}", plan.seed, failure.text));

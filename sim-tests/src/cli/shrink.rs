@@ -49,7 +49,9 @@ pub(super) fn shrink<S: Scenario>(args: &ShrinkArgs) -> Result<Found, io::Error>
     let bar = progress(args.runs);
     let began = Instant::now();
     let each_minute = EachMinute::start();
-    let (mut smallest, mut last, mut error) = (schedule.clone(), first.clone(), Ok(()));
+    let mut smallest = schedule.clone();
+    let mut last = first.clone();
+    let mut error = Ok(());
     let mut fails = |smaller: &Schedule| {
         bar.inc(1);
         if bar.is_hidden() {
@@ -67,7 +69,8 @@ pub(super) fn shrink<S: Scenario>(args: &ShrinkArgs) -> Result<Found, io::Error>
         let checked = checked.map_err(|it| error = Err(it)).ok()?;
         let (failure, ended_at) = checked.filter(|(failure, _)| failure.resembles(&first))?;
         bar.set_message(sizes(smaller));
-        (smallest, last) = (smaller.clone(), Failure { seed: first.seed, ..failure });
+        smallest = smaller.clone();
+        last = Failure { seed: first.seed, ..failure };
         Some(last.at().unwrap_or(ended_at))
     };
     let shrunk = shrink_schedule(schedule, args.runs, &mut fails);

@@ -10,7 +10,8 @@ const OTHER_UNITS: [&str; 6] = ["_us", "_ms", "_ppm", "_count", "_entries", "pin
 
 /// One sentence for each such line.
 pub(super) fn list(Schedule { plan, setup, .. }: &Schedule) -> Vec<String> {
-    let (shape, mut warnings) = (&plan.shape, Vec::new());
+    let shape = &plan.shape;
+    let mut warnings = Vec::new();
     let machines = shape.nodes + shape.spares;
     let stray = |fields: Vec<(&'static str, u64)>| {
         fields.into_iter().find(|(name, value)| *name == "node" && *value >= machines)
@@ -36,7 +37,8 @@ pub(super) fn list(Schedule { plan, setup, .. }: &Schedule) -> Vec<String> {
     }
     for (name, value) in plan.fault_profile.fields() {
         if value > u32::MAX.into() && !OTHER_UNITS.iter().any(|unit| name.ends_with(unit)) {
-            let (key, most) = (schedule_key(name), u32::MAX);
+            let key = schedule_key(name);
+            let most = u32::MAX;
             warnings.push(format!("`fault-profile {key}` wraps around: {most} is the most"));
         }
     }

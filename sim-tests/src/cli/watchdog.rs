@@ -65,8 +65,11 @@ fn watch_with<T: Send>(
     work: impl FnOnce() -> T + Send,
     report: impl FnOnce(Failure, u64),
 ) -> T {
-    let (steps, stat, watcher) = (Steps::default(), OnceLock::new(), thread::current());
-    let (begun, is_done) = (Barrier::new(2), AtomicBool::new(false));
+    let steps = Steps::default();
+    let stat = OnceLock::new();
+    let watcher = thread::current();
+    let begun = Barrier::new(2);
+    let is_done = AtomicBool::new(false);
     let run = || {
         steps.follow_this_thread();
         stat.get_or_init(|| File::open("/proc/thread-self/stat").ok());
@@ -100,7 +103,8 @@ fn watch_with<T: Send>(
 fn describe(Step { seed, at, member, .. }: Step, is_endless: bool) -> Failure {
     let of = member.map_or_else(String::new, |member| format!(" of member {member}"));
     let what = if is_endless { "never ends" } else { "fills the memory" };
-    let (seconds, nanos) = (at / 1_000_000_000, at % 1_000_000_000);
+    let seconds = at / 1_000_000_000;
+    let nanos = at % 1_000_000_000;
     let text = format!("Liveness, {ORACLE}, at {seconds}.{nanos:09}s: a step{of} {what}");
     Failure { seed, found: Found::Stuck, oracle: ORACLE, text }
 }

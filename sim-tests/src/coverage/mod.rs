@@ -37,7 +37,8 @@ pub struct Gaps {
 
 /// Runs these seeds once each, and compares what came with what can come.
 pub fn survey(seeds: std::ops::Range<u64>, nodes: u64, seconds: u64) -> Gaps {
-    let (fields, seen) = (Fields::new(), RefCell::<BTreeSet<_>>::default());
+    let fields = Fields::new();
+    let seen = RefCell::<BTreeSet<_>>::default();
     let settings = RefCell::new(Settings::new());
     for seed in seeds {
         let schedule = Schedule::draw(seed, Some(nodes), Some(seconds));
@@ -45,7 +46,8 @@ pub fn survey(seeds: std::ops::Range<u64>, nodes: u64, seconds: u64) -> Gaps {
         let listener = Listener { fields: &fields, seen: &seen, settings: &settings };
         schedule.run(listener, (), Wanted::default());
     }
-    let (mut seen, settings) = (seen.into_inner(), settings.into_inner());
+    let mut seen = seen.into_inner();
+    let settings = settings.into_inner();
     seen.extend(settings.varied());
     let inputs = NAMES.concat().into_iter().map(String::from);
     compare(&inputs.chain(fields.names()).chain(settings.names()).collect(), &seen, REASONS)

@@ -83,7 +83,8 @@ mod tests {
 
     #[test]
     fn setting_is_varied_once_it_had_two_values() {
-        let (mut settings, mut config) = (Settings::new(), Config::default());
+        let mut settings = Settings::new();
+        let mut config = Config::default();
         config.learners_max = 5;
         settings.note_config(&config);
         config.auto_compaction = AutoCompaction::Revisions(1);

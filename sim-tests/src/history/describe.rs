@@ -170,7 +170,8 @@ impl Detail {
             return format!("transaction: {}", branch(&txn.success));
         }
         let condition = self.list(&txn.compare, |compare| self.compare(compare));
-        let (then, or) = (branch(&txn.success), branch(&txn.failure));
+        let then = branch(&txn.success);
+        let or = branch(&txn.failure);
         format!("transaction: if {condition} then {then}; else {or}")
     }
 
@@ -302,7 +303,8 @@ impl Detail {
     ) -> Option<(String, String)> {
         let (place, inner) = path.split_first()?;
         let branch = if reply.succeeded { &txn.success } else { &txn.failure };
-        let (op, reply) = (branch.get(*place)?, reply.responses.get(*place)?);
+        let op = branch.get(*place)?;
+        let reply = reply.responses.get(*place)?;
         match (&op.request, &reply.response) {
             (Some(Op::RequestTxn(txn)), Some(OpReply::ResponseTxn(reply))) if !inner.is_empty() => {
                 self.txn_part(txn, reply, inner)
@@ -340,8 +342,8 @@ impl Detail {
     /// A message to a client on a watch stream.
     #[must_use]
     pub fn watch_response(self, response: &pb::WatchResponse) -> String {
-        let (id, revision) =
-            (response.watch_id, response.header.as_ref().map_or(0, |header| header.revision));
+        let id = response.watch_id;
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
         if response.canceled {
             let compacted = match response.compact_revision {
                 0 => String::new(),
@@ -424,7 +426,8 @@ mod tests {
             say(&Call::Range(range)),
             "get a up to c, at revision 9, possibly old (serializable)"
         );
-        let (one, all) = ("put k=v, lease 7", say(&Call::Txn(txn)));
+        let one = "put k=v, lease 7";
+        let all = say(&Call::Txn(txn));
         let then = format!("{one}, {one}, {one}, 2 more");
         assert_eq!(all, format!("transaction: if revision of k > 3 then {then}; else nothing"));
     }

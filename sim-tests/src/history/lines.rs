@@ -122,7 +122,8 @@ fn changes_line(changes: &Changes) -> Line {
 }
 
 fn watched_line(watched: &Watched) -> Line {
-    let (at, stream) = (watched.at, watched.stream);
+    let at = watched.at;
+    let stream = watched.stream;
     match &watched.what {
         Traffic::Request(message) => {
             Line::WatchRequest { at, stream, message: to_hex(&message.encode_to_vec()) }
@@ -137,7 +138,8 @@ fn watched_line(watched: &Watched) -> Line {
 /// Reads a history. A file with both log entries and changes is refused.
 pub fn read(from: impl BufRead) -> Result<History, BadLine> {
     let mut history = History::default();
-    let (mut log, mut changes) = (Vec::new(), Vec::new());
+    let mut log = Vec::new();
+    let mut changes = Vec::new();
     for (before, text) in from.lines().enumerate() {
         let number = before + 1;
         let bad = |why: String| BadLine { number, why };

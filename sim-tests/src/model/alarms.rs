@@ -36,7 +36,8 @@ impl Alarms {
     /// Returns the refusal that a raised alarm demands for a request.
     pub fn check(&self, request: &InternalRaftRequest) -> Result<(), Refusal> {
         let InternalRaftRequest { put, delete_range, txn, compaction, .. } = request;
-        let (grant, revoke) = (&request.lease_grant, &request.lease_revoke);
+        let grant = &request.lease_grant;
+        let revoke = &request.lease_revoke;
         let is_change = put.is_some()
             || delete_range.is_some()
             || txn.is_some()

@@ -53,7 +53,8 @@ pub struct Auth {
 
 impl Default for Auth {
     fn default() -> Self {
-        let (users, roles) = (BTreeMap::new(), BTreeMap::new());
+        let users = BTreeMap::new();
+        let roles = BTreeMap::new();
         Self { is_enabled: false, revision: 1, users, roles, rules: ApplyRules::First }
     }
 }
@@ -379,7 +380,8 @@ impl By<'_> {
     }
 
     fn check_delete(&self, delete: &pb::DeleteRangeRequest) -> Result<(), Refusal> {
-        let (key, end) = (&delete.key, &delete.range_end);
+        let key = &delete.key;
+        let end = &delete.range_end;
         self.auth.check_range(self.who, key, end, Type::Write)?;
         if delete.prev_kv { self.auth.check_range(self.who, key, end, Type::Read) } else { Ok(()) }
     }

@@ -34,7 +34,8 @@ impl Judged {
         keys: Model,
         rules: impl Into<ApplyRules>,
     ) -> Result<Self, StorageFault> {
-        let (alarms, auth) = (Alarms::load(store), Auth::load(store, rules.into())?);
+        let alarms = Alarms::load(store);
+        let auth = Auth::load(store, rules.into())?;
         let grants = Grants::load(store)?;
         Ok(Self { alarms, auth, grants, before: Vec::new(), keys: Some(keys) })
     }

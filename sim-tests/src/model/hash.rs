@@ -66,9 +66,11 @@ fn is_deletion(event: &Event) -> bool {
 
 /// CRC-32C of one byte.
 const TABLE: [u32; 256] = {
-    let (mut table, mut byte) = ([0; 256], 0);
+    let mut table = [0; 256];
+    let mut byte = 0;
     while byte < 256 {
-        let (mut value, mut bit) = (byte as u32, 0);
+        let mut value = byte as u32;
+        let mut bit = 0;
         while bit < 8 {
             value = (value >> 1) ^ (0x82f6_3b78 * (value & 1));
             bit += 1;

@@ -18,7 +18,8 @@ impl Model {
             model.leases.insert(lease.id, Lease { ttl, ..Lease::default() });
         }
         for ((_, row), value) in store.0.iter().filter(|((table, _), _)| *table == Table::Key) {
-            let (row, kv) = (RowKey::parse(row)?, record::load(value)?);
+            let row = RowKey::parse(row)?;
+            let kv = record::load(value)?;
             model.revision = row.at.main;
             let event = match row.is_tombstone {
                 true => deletion(kv.key, model.revision),

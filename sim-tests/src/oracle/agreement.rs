@@ -177,7 +177,8 @@ impl Agreement {
     }
 
     fn check_hash(&mut self, at: Time, member: MemberId, hash: KvHash) -> Result<(), String> {
-        let (from, until) = (hash.compact_revision.get(), hash.hash_revision.get());
+        let from = hash.compact_revision.get();
+        let until = hash.hash_revision.get();
         let hash = hash.hash;
         let (first, other, _) = *self.hashes.entry((from, until)).or_insert((hash, member, at));
         if first != hash {
@@ -255,7 +256,8 @@ mod tests {
 
     #[test]
     fn differing_member_stays_fenced_unless_its_writes_are_lost() {
-        let (member, note) = (MemberId(0), Note::Fenced { why: "it differs".into() });
+        let member = MemberId(0);
+        let note = Note::Fenced { why: "it differs".into() };
         let view =
             View::of(Mvcc::open(Arc::new(Rows::default())).unwrap().view(), Facts::default());
         let mut oracle = Agreement { altered: Some(member), ..Agreement::default() };
@@ -279,7 +281,8 @@ mod tests {
     #[test]
     fn another_hash_of_the_same_history_is_found() {
         let hashed = |member, hash, compacted| {
-            let (compact_revision, hash_revision) = (Revision(compacted), Revision(9));
+            let compact_revision = Revision(compacted);
+            let hash_revision = Revision(9);
             let hash = KvHash { hash, compact_revision, hash_revision };
             Observation::Hashed { member: MemberId(member), hash }
         };
@@ -292,7 +295,9 @@ mod tests {
     #[test]
     fn the_hash_of_what_is_kept_is_due() {
         let refused = |revision| {
-            let (member, kept, refusal) = (MemberId(1), (3, 9), Refusal::Compacted);
+            let member = MemberId(1);
+            let kept = (3, 9);
+            let refusal = Refusal::Compacted;
             let seen = Observation::HashRefused { member, revision, kept, refusal };
             Agreement::default().observe(Time::ZERO, &seen).err().map(|it| it.what)
         };

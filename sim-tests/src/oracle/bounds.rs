@@ -107,7 +107,8 @@ impl Bounds {
             ));
         }
         entries.iter().for_each(|entry| queue.push(entry.index.0, entry.data.len() as u64));
-        let (waiting, most) = (queue.things.len(), self.apply_gap_max);
+        let waiting = queue.things.len();
+        let most = self.apply_gap_max;
         if waiting > most {
             return Err(format!("member {member} has {waiting} entries to apply, {most} at most"));
         }

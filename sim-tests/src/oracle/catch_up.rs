@@ -73,8 +73,10 @@ impl Running {
     /// Returns the number of watches that have caught up beside a call.
     fn end_turn(&mut self, clock: Time) -> usize {
         let is_busy = self.called_at.take().is_some_and(|at| clock.since(at) <= BUSY_FOR);
-        let (is_repaired, served) = (self.is_repaired, self.served.len());
-        (self.revisions[0], self.is_repaired) = (self.revisions[1], false);
+        let is_repaired = self.is_repaired;
+        let served = self.served.len();
+        self.revisions[0] = self.revisions[1];
+        self.is_repaired = false;
         self.resumed.clear();
         self.served.clear();
         if is_busy && !is_repaired { served } else { 0 }

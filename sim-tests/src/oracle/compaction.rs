@@ -124,7 +124,8 @@ mod tests {
             (RowKey { at: RevisionKey { main, sub: 0 }, is_tombstone }, Bytes::from(key))
         };
         let records = records.iter().map(record).collect();
-        let (member, call) = (MemberId(1), CallId(7));
+        let member = MemberId(1);
+        let call = CallId(7);
         let seen = Observation::Compacted { member, call, revision: 5, records };
         Compaction::default().observe(Time::ZERO, &seen).err().map(|violation| violation.what)
     }
@@ -150,7 +151,9 @@ mod tests {
     #[test]
     fn automatic_compaction_keeps_its_period() {
         let seconds = |seconds| Time::ZERO + Duration::from_secs(seconds);
-        let (client, member, call) = (ClientId(0), MemberId(1), CallId(7));
+        let client = ClientId(0);
+        let member = MemberId(1);
+        let call = CallId(7);
         let header = Some(pb::ResponseHeader { revision: 5, ..Default::default() });
         let put = Response::Put(pb::PutResponse { header, ..Default::default() });
         let operation = Operation::Request(Request::Put(pb::PutRequest::default()));

@@ -151,7 +151,8 @@ impl Observer for FailedWrites {
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         match *seen {
             ShellObservation::Opened(config) => {
-                let (member, is_older) = (config.member, !config.expires_proposals);
+                let member = config.member;
+                let is_older = !config.expires_proposals;
                 self.follow_programs(at, |it| include(&mut it.older, member, is_older));
                 // The member may run on another machine now.
                 self.clocks.remove(&member);
@@ -190,13 +191,15 @@ mod tests {
     /// Call 1 begins at time 1 and fails at `failed_at`, and call 2 begins at time 3.
     fn said(mut oracle: FailedWrites, failed_at: u64, order: [u64; 2]) -> String {
         for (call, at) in [(1, Time(1)), (2, Time(3))] {
-            let (who, request) = (Ok(AuthInfo::default()), Request::Put(put(call)));
+            let who = Ok(AuthInfo::default());
+            let request = Request::Put(put(call));
             oracle.follow_input(at, at, &StateInput::Request { token: Token(call), who, request });
         }
         oracle.note_failed(Time(failed_at), Token(1));
         described((1..).zip(order).try_for_each(|(index, call)| {
             let request = InternalRaftRequest { put: Some(put(call)), ..<_>::default() };
-            let (index, data) = (LogIndex(index), request.encode_to_vec().into());
+            let index = LogIndex(index);
+            let data = request.encode_to_vec().into();
             oracle.check_entry(&Entry { index, term: Term(1), kind: EntryKind::Normal, data })
         }))
     }

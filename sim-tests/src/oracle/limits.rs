@@ -111,7 +111,8 @@ impl Limits {
         call: Option<CallId>,
         data: &Bytes,
     ) -> Result<(), String> {
-        let (bytes, most) = (data.len() as u64, self.config.request_bytes_max);
+        let bytes = data.len() as u64;
+        let most = self.config.request_bytes_max;
         if let Some(call) = call.filter(|it| bytes > most && !self.member_changes.contains(it)) {
             return Err(format!("call {} is proposed with {bytes} bytes, {most} at most", call.0));
         }
@@ -230,9 +231,12 @@ mod tests {
 
     fn check_call(before: Option<Observation>, request: Request, outcome: Outcome) -> String {
         let mut config = Config::default();
-        (config.request_bytes_max, config.answer_bytes_max) = (100, 2 * size_of::<KeyValue>());
+        config.request_bytes_max = 100;
+        config.answer_bytes_max = 2 * size_of::<KeyValue>();
         config.auto_compaction = AutoCompaction::Revisions(10);
-        let (client, member, call) = (ClientId(0), MemberId(1), CallId(7));
+        let client = ClientId(0);
+        let member = MemberId(1);
+        let call = CallId(7);
         let operation = Operation::Request(request);
         let called = Observation::Called { client, call, member, operation };
         let returned = Observation::Returned { client, call, outcome };
@@ -240,7 +244,9 @@ mod tests {
     }
 
     fn proposed(call: Option<CallId>, data: Vec<u8>) -> Option<Observation> {
-        let (member, id, term) = (MemberId(1), RequestId(3), Term(1));
+        let member = MemberId(1);
+        let id = RequestId(3);
+        let term = Term(1);
         Some(Observation::Proposed { member, id, term, call, data: data.into() })
     }
 

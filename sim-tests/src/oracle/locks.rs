@@ -86,7 +86,8 @@ impl Locks {
         if self.held.is_empty() && self.leaders.is_empty() && self.left.is_empty() {
             return;
         }
-        let (mut model, mut log) = (Model::new(settings), log.iter().peekable());
+        let mut model = Model::new(settings);
+        let mut log = log.iter().peekable();
         for (at, index, key) in &self.left {
             while let Some(entry) = log.next_if(|entry| entry.index <= *index) {
                 self.apply(&mut model, entry, earliest);
@@ -149,7 +150,8 @@ fn check_leader(model: &Model, leader: &Leader) -> Result<(), String> {
     if revisions.iter().any(|revision| first(model, key, *revision).is_some_and(is_it)) {
         return Ok(());
     }
-    let (revision, due) = (revisions[1], first(model, key, revisions[1]));
+    let revision = revisions[1];
+    let due = first(model, key, revisions[1]);
     Err(format!("the leader at revision {revision} is {key:?} with {value:?}, should be {due:?}"))
 }
 
@@ -195,7 +197,9 @@ mod tests {
         let what = "lock/a is told that it holds the lock at revision 3, but lock/b does";
         assert_eq!(check_held(&model, &key("lock/a"), 3), Err(what.to_owned()));
         let mut leader = Leader::default();
-        (leader.key, leader.created, leader.revisions) = (key("lock/a"), 3, [4, 4]);
+        leader.key = key("lock/a");
+        leader.created = 3;
+        leader.revisions = [4, 4];
         assert_eq!(check_leader(&model, &leader), Ok(()));
         leader.value = Some(key("other"));
         assert!(check_leader(&model, &leader).is_err());

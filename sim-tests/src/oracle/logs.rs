@@ -110,7 +110,8 @@ impl Log {
     fn found(contents: &LogContents) -> Self {
         let mut durable = Terms::starting(&contents.metadata);
         contents.entries.iter().map(place).for_each(|entry| durable.append(entry));
-        let (accepted, hard_state) = (durable.clone(), contents.hard_state);
+        let accepted = durable.clone();
+        let hard_state = contents.hard_state;
         let reached = BTreeMap::from([(hard_state.term, durable.last())]);
         Self { durable, accepted, hard_state, reached, ..Self::default() }
     }

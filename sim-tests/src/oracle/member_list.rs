@@ -84,7 +84,8 @@ impl MemberList {
     pub(super) fn publish(&mut self, set: ClusterMemberAttrSetRequest) {
         if let Some(member) = self.members.get_mut(&set.member_id) {
             let attributes = set.member_attributes.unwrap_or_default();
-            (member.name, member.client_ur_ls) = (attributes.name, attributes.client_urls);
+            member.name = attributes.name;
+            member.client_ur_ls = attributes.client_urls;
         }
     }
 
@@ -118,11 +119,13 @@ impl MemberList {
             let wanted = self.list().filter(|(_, it)| *it == is_learner);
             wanted.map(|(id, _)| id).collect::<Vec<u64>>()
         };
-        let (voters, learners) = (of(false), of(true));
+        let voters = of(false);
+        let learners = of(true);
         let is_joint =
             !conf_state.voters_outgoing.is_empty() || !conf_state.learners_next.is_empty();
         (is_joint || conf_state.voters != voters || conf_state.learners != learners).then(|| {
-            let (has, also) = (&conf_state.voters, &conf_state.learners);
+            let has = &conf_state.voters;
+            let also = &conf_state.learners;
             format!("voters {has:?} and learners {also:?}, should be {voters:?} and {learners:?}")
         })
     }

@@ -86,7 +86,8 @@ impl Observer for Progress {
         match seen {
             _ if self.interval == Duration::ZERO => {}
             Observation::StreamOpened { stream, member, .. } => {
-                let (asked, heard) = (VecDeque::new(), BTreeMap::new());
+                let asked = VecDeque::new();
+                let heard = BTreeMap::new();
                 self.streams.insert(*stream, Stream { member: *member, asked, heard });
             }
             Observation::StreamSent { stream, message, .. } => {
@@ -125,7 +126,9 @@ mod tests {
 
     #[test]
     fn a_silent_watch_is_found() {
-        let (client, stream, member) = (ClientId(0), StreamId(4), MemberId(1));
+        let client = ClientId(0);
+        let stream = StreamId(4);
+        let member = MemberId(1);
         let create = WatchCreateRequest { progress_notify: true, ..<_>::default() };
         let message = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         let header = Some(ResponseHeader { revision: 5, ..<_>::default() });

@@ -52,14 +52,17 @@ impl Prompt {
             }
             Observation::Returned { call, outcome, .. } => {
                 let Some((called, member)) = self.calls.remove(call) else { return Ok(()) };
-                let (call, took, most) = (call.0, at.since(called), self.within);
+                let call = call.0;
+                let took = at.since(called);
+                let most = self.within;
                 if let Outcome::Refused(refusal) = outcome
                     && is_transient(*refusal)
                 {
                     return Err(format!("calm member {member} refuses call {call}: {refusal:?}"));
                 }
                 if took > most {
-                    let (took, most) = (took.as_millis(), most.as_millis());
+                    let took = took.as_millis();
+                    let most = most.as_millis();
                     return Err(format!(
                         "call {call} waits {took} ms for calm member {member}, but its messages \
                          and syncs take at most {most} ms"
@@ -107,7 +110,9 @@ mod tests {
     #[test]
     fn late_response_and_transient_refusal_are_rejected() {
         let said = |ms, refusal| {
-            let (mut oracle, client, call) = (calm(), ClientId(0), CallId(7));
+            let mut oracle = calm();
+            let client = ClientId(0);
+            let call = CallId(7);
             let operation = Operation::Range(<_>::default());
             let called = Observation::Called { client, call, member: MEMBER, operation };
             assert_eq!(oracle.observe(Time::ZERO, &called), Ok(()));
@@ -125,11 +130,13 @@ mod tests {
     #[test]
     fn call_of_another_client_does_not_end_a_move() {
         let called = |number, operation| {
-            let (client, call) = (ClientId(0), CallId(number));
+            let client = ClientId(0);
+            let call = CallId(number);
             Observation::Called { client, call, member: MEMBER, operation }
         };
         for (ms, is_fine) in [(199, true), (200, false)] {
-            let (mut oracle, at) = (calm(), Time::ZERO + Duration::from_millis(ms));
+            let mut oracle = calm();
+            let at = Time::ZERO + Duration::from_millis(ms);
             let request = Operation::Request(Request::MoveLeader(<_>::default()));
             assert_eq!(oracle.check(Time::ZERO, &called(1, request)), Ok(()));
             assert_eq!(oracle.check(at, &called(2, Operation::Range(<_>::default()))), Ok(()));

@@ -108,7 +108,9 @@ mod tests {
 
     #[test]
     fn forgotten_and_repeated_responses_are_rejected() {
-        let (member, token, timeout) = (MemberId(1), Token(7), Duration::from_secs(5));
+        let member = MemberId(1);
+        let token = Token(7);
+        let timeout = Duration::from_secs(5);
         let mut oracle = Replies { read_timeout: timeout, ..Replies::default() };
         oracle.note_input(member, Time::ZERO, &StateInput::Read { token });
         assert_eq!(oracle.check_due(member, Time::ZERO + timeout / 2), Ok(()));

@@ -148,8 +148,8 @@ impl Observer for AtRest {
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         let checked = match *seen {
             ShellObservation::Published(view) => {
-                let (facts, is_compacted) =
-                    (view.facts(), view.kv().compacted() == view.kv().revision());
+                let facts = view.facts();
+                let is_compacted = view.kv().compacted() == view.kv().revision();
                 self.behind.retain(|member| *member != facts.member || facts.watchers_behind > 0);
                 self.shown.insert(facts.member, (Arc::clone(facts), is_compacted));
                 Ok(())
@@ -184,12 +184,15 @@ mod tests {
 
     fn said(events: &[Observation]) -> String {
         let mut rest = Rest::default();
-        (rest.quorum, rest.heartbeat_interval) = (MEMBERS.to_vec(), Duration::from_millis(100));
+        rest.quorum = MEMBERS.to_vec();
+        rest.heartbeat_interval = Duration::from_millis(100);
         verdict(AtRest { rest: Some((Time::ZERO, rest)), ..AtRest::default() }, events.to_vec())
     }
 
     fn sent(kind: MessageType) -> Observation {
-        let ([from, to], term, index) = (MEMBERS, Term(2), LogIndex(0));
+        let [from, to] = MEMBERS;
+        let term = Term(2);
+        let index = LogIndex(0);
         Observation::Sent(Sent { from, to, kind, term, index, commit: index, reject: false })
     }
 
@@ -207,9 +210,11 @@ mod tests {
 
     #[test]
     fn undone_duties_are_named() {
-        let (mut facts, mut rest) = (Facts::default(), Rest::default());
+        let mut facts = Facts::default();
+        let mut rest = Rest::default();
         assert_eq!(undone(&facts, false, &rest), Some("is not published"));
-        (facts.is_published, facts.cluster_version) = (true, "3.6.0".into());
+        facts.is_published = true;
+        facts.cluster_version = "3.6.0".into();
         assert_eq!(undone(&facts, false, &rest), None);
         rest.compacts_itself = true;
         assert_eq!(undone(&facts, false, &rest), Some("keeps history beyond its period"));

@@ -80,7 +80,8 @@ mod tests {
 
     #[test]
     fn versions_rise_and_downgrades_hold() {
-        let (six, seven) = ((3, 6), (3, 7));
+        let six = (3, 6);
+        let seven = (3, 7);
         assert!(is_right((None, None), six));
         assert!(is_right((Some(six), None), seven));
         assert!(is_right((Some(seven), Some(six)), six));

@@ -61,10 +61,12 @@ impl Checkout {
     /// Lists each text to replace that is missing or ambiguous. Bugs can share a place if their
     /// wrong texts repeat the right one.
     pub fn apply_bugs(&self) -> io::Result<BTreeMap<PathBuf, String>> {
-        let (mut changed, mut errors) = (BTreeMap::new(), Vec::new());
+        let mut changed = BTreeMap::new();
+        let mut errors = Vec::new();
         for BugFile { name, places, .. } in &self.bugs {
             for place in places {
-                let (path, right) = (&place.path, place.right.join("\n"));
+                let path = &place.path;
+                let right = place.right.join("\n");
                 let mut fail = |what| errors.push(format!("{BUGS_FOLDER}/{name}.bug: {what}"));
                 let original = match fs::read_to_string(self.root.join(path)) {
                     Ok(original) => original,
@@ -163,7 +165,8 @@ fn list_sources(root: &Path) -> io::Result<BTreeSet<PathBuf>> {
             || path == Path::new("docs")
             || root.join(path).join("Cargo.toml").exists()
     };
-    let (mut files, mut folders) = (BTreeSet::new(), vec![PathBuf::new()]);
+    let mut files = BTreeSet::new();
+    let mut folders = vec![PathBuf::new()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(root.join(&folder))? {
             let entry = entry?;

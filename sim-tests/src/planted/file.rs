@@ -68,7 +68,8 @@ impl BugFile {
     }
 
     fn parse(name: &str, text: &str) -> Result<Self, String> {
-        let (mut fields, mut places) = (BTreeMap::new(), Vec::<Place>::new());
+        let mut fields = BTreeMap::new();
+        let mut places = Vec::<Place>::new();
         for line in text.lines().filter(|line| !line.is_empty()) {
             if let Some(path) = line.strip_prefix("file: ") {
                 places.push(Place { path: path.to_owned(), ..Place::default() });

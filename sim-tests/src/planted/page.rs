@@ -23,7 +23,8 @@ const NOT_FOUND: &str = "
 
 /// The page: a row for each bug, then those that no seed is known to find.
 pub(super) fn text(bugs: &[BugFile]) -> String {
-    let (mut all, mut missed) = (String::new(), String::new());
+    let mut all = String::new();
+    let mut missed = String::new();
     for BugFile { name, origin, consequence, oracle, not_found, .. } in bugs {
         let link = format!("[{name}](../sim-tests/planted/{name}.bug)");
         all += &format!("| {link} | {origin} | {consequence} | `{oracle}` |\n");

@@ -77,7 +77,8 @@ impl Hunt {
     /// Adds the hits of the seeds below `until` to a file, as far as it lacks them.
     fn list_hits(&self, binary: &Path, path: &Path, until: u64) -> io::Result<()> {
         let start = |shard: u64| {
-            let (seeds, shard) = (until.to_string(), format!("{shard}/{}", self.jobs));
+            let seeds = until.to_string();
+            let shard = format!("{shard}/{}", self.jobs);
             let mut command = Command::new(binary);
             command.arg("hits").arg(path).args(["--seeds", &seeds, "--shard", &shard]);
             command.stdin(Stdio::null()).spawn()
@@ -109,14 +110,17 @@ impl Search<'_> {
         found.cpu_centis += cpu_centis;
         found.seeds_covered = until;
         let Some((seed, signature)) = parse_failure(&said) else { return Ok(()) };
-        (found.seed, found.signature) = (Some(seed), signature);
+        found.seed = Some(seed);
+        found.signature = signature;
         let folder = self.hunt.root.join("sim-tests/regressions/planted");
         if self.hunt.shrinks && !self.has_current_schedule(bug, &folder)? {
-            let (seed, folder) = (seed.to_string(), folder.to_string_lossy());
+            let seed = seed.to_string();
+            let folder = folder.to_string_lossy();
             let words =
                 ["shrink", &seed, "--runs", SHRINK_RUNS, "--folder", &folder, "--name", bug.name];
             let (said, shrink_centis) = run_with(self.binary, bug, &words)?;
-            (found.shrunk, found.shrink_centis) = (parse_sizes(&said), shrink_centis);
+            found.shrunk = parse_sizes(&said);
+            found.shrink_centis = shrink_centis;
         }
         Ok(())
     }

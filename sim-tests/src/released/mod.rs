@@ -166,7 +166,8 @@ impl<S: Subject> Subject for Probed<S> {
 impl Listener for Checker {
     fn begin(&mut self, start: &Start<'_>) {
         let mut opening = Opening::new(start.config.into(), start.store);
-        (opening.now, opening.unix_ms) = (start.now, start.unix_ms);
+        opening.now = start.now;
+        opening.unix_ms = start.unix_ms;
         opening.is_exact = start.is_exact;
         self.open(&opening);
     }

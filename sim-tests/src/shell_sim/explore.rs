@@ -33,7 +33,8 @@ pub(super) fn run(args: &RunArgs) -> Result<Found, String> {
     let folder = std::env::temp_dir().join(format!("quorate-shell-sim-{}", std::process::id()));
     fs::create_dir_all(&folder)
         .map_err(|error| format!("cannot create the folder for traces: {error}"))?;
-    let (next, end) = (AtomicU64::new(args.start), args.start.saturating_add(args.seeds));
+    let next = AtomicU64::new(args.start);
+    let end = args.start.saturating_add(args.seeds);
     let sum = Mutex::new((0, Found::Nothing));
     let explore = || -> Result<(), String> {
         loop {
@@ -74,7 +75,8 @@ fn twice(program: &Path, folder: &Path, seed: u64) -> Result<(Found, String), St
         runs.map(|run| run.join().unwrap_or_else(|_| Err("a thread panicked".to_owned())))
     });
     let [first, second] = outputs;
-    let (first, second) = (first?, second?);
+    let first = first?;
+    let second = second?;
     let text = String::from_utf8_lossy(&first.stdout).trim_end().replace('\n', "\n  ");
     let difference = first_difference(&traces);
     for trace in traces {
@@ -113,7 +115,8 @@ fn first_difference(traces: &[PathBuf; 2]) -> Option<String> {
     if one == other {
         return None;
     }
-    let (mut ones, mut others) = (one.lines(), other.lines());
+    let mut ones = one.lines();
+    let mut others = other.lines();
     for number in 1.. {
         match (ones.next(), others.next()) {
             (None, None) => break,

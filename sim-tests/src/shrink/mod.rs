@@ -111,7 +111,9 @@ impl Shrinking<'_> {
         }
         self.runs += 1;
         let Some(ended_at) = (self.fails)(&smaller) else { return false };
-        (self.plan, self.setup, self.ended_at) = (smaller.plan, smaller.setup, ended_at);
+        self.plan = smaller.plan;
+        self.setup = smaller.setup;
+        self.ended_at = ended_at;
         true
     }
 

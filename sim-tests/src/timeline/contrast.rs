@@ -77,7 +77,8 @@ pub(super) fn contrast(came: &Value, due: &Value) -> [String; 2] {
 /// The first item that differs or is missing, and the numbers of the items around it.
 fn contrast_items(came: &[Value], due: &[Value]) -> [String; 2] {
     let before = came.iter().zip(due).take_while(|(came, due)| came == due).count();
-    let (came, due) = (&came[before..], &due[before..]);
+    let came = &came[before..];
+    let due = &due[before..];
     let ends = came.iter().rev().zip(due.iter().rev());
     let after = ends.take_while(|(came, due)| came == due).count();
     let rests = [came, due].map(|items| &items[..items.len() - after]);

@@ -103,7 +103,8 @@ fn parse_items(mut text: &str, end: char) -> Option<(Vec<Value>, &str)> {
         let (mut item, mut rest) = parse(text)?;
         if let Some(behind) = rest.strip_prefix(": ").filter(|_| end == '}') {
             let (value, behind) = parse(behind)?;
-            (item, rest) = (Value::Entry(item.into(), value.into()), behind);
+            item = Value::Entry(item.into(), value.into());
+            rest = behind;
         }
         items.push(item);
         text = rest.strip_prefix(", ").unwrap_or(rest);
@@ -195,7 +196,8 @@ fn structure(name: &str, fields: &[(String, Value)]) -> String {
     let mut text = spaced(name);
     let said = fields.iter().filter(|field| is_telling(field));
     for (place, (name, value)) in said.enumerate() {
-        let (name, value) = (spaced(name), in_plain_words(value));
+        let name = spaced(name);
+        let value = in_plain_words(value);
         let separator = if place == 0 { " with" } else { "," };
         // `term: Term(7)` is "term 7", not "term term 7".
         let name = if value.starts_with(&name) { "" } else { &name };

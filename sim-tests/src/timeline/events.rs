@@ -92,9 +92,15 @@ pub(super) fn serialize_members<S: Serializer>(
 
 impl Event {
     pub(super) fn new(at: u64, kind: Kind, who: String, what: String) -> Self {
-        let (result, full) = (String::new(), String::new());
-        let (subjects, keys) = (BTreeSet::new(), Vec::new());
-        let (to, row, txn, is_target, is_origin) = (None, None, None, false, false);
+        let result = String::new();
+        let full = String::new();
+        let subjects = BTreeSet::new();
+        let keys = Vec::new();
+        let to = None;
+        let row = None;
+        let txn = None;
+        let is_target = false;
+        let is_origin = false;
         Self {
             at,
             to,
@@ -230,7 +236,8 @@ impl EventLog {
             },
         };
         let mut event = Event::new(at.0 / 1_000, kind, self.client(client), what);
-        (event.full, event.row) = (full, Some(u64::from(client.0)));
+        event.full = full;
+        event.row = Some(u64::from(client.0));
         event.who += &format!(" at member {member}");
         event.subjects.extend([Subject::Call(call.0), Subject::Member(member.0)]);
         describe_subjects(operation, &mut event);
@@ -275,7 +282,8 @@ impl EventLog {
             (None, Outcome::Unknown) => "no answer".to_owned(),
             (None, _) => "done".to_owned(),
         };
-        let (short, full) = (said(Detail::SHORT), said(Detail::FULL));
+        let short = said(Detail::SHORT);
+        let full = said(Detail::FULL);
         if short != full && event.full.is_empty() {
             event.full.clone_from(&event.what);
         }
@@ -340,7 +348,8 @@ impl EventLog {
     }
 
     fn watch(&mut self, at: Time, stream: StreamId, what: String) -> &mut Event {
-        let (StreamId(number), member) = (stream, self.streams.get(&stream));
+        let StreamId(number) = stream;
+        let member = self.streams.get(&stream);
         let place = member.map_or_else(String::new, |member| format!(" at member {member}"));
         let subjects = member.map(|member| Subject::Member(member.0));
         let who = format!("stream {number}{place}");
@@ -439,7 +448,8 @@ impl EventLog {
                 let who = self.client(*client);
                 let what = format!("holds the lock {} at revision {revision}", key.escape_ascii());
                 let event = self.push(Event::new(at.0 / 1_000, Kind::Read, who, what));
-                (event.row, event.to) = (Some(u64::from(client.0)), Some(event.at));
+                event.row = Some(u64::from(client.0));
+                event.to = Some(event.at);
                 event.keys.push(Keys(key.clone(), Bytes::new()));
                 event.subjects.insert(Subject::Revision(*revision as u64));
                 return;

@@ -11,7 +11,8 @@ use super::events::duration;
 /// The bar of each fault, cut off at `end`. Times are in microseconds.
 pub(super) fn bars(plan: &Plan, end: u64) -> Vec<Bar> {
     let bar = |timed_fault: &TimedFault| {
-        let (from, rest) = (timed_fault.at / 1_000, rest_of(&timed_fault.fault) / 1_000);
+        let from = timed_fault.at / 1_000;
+        let rest = rest_of(&timed_fault.fault) / 1_000;
         let to = from.saturating_add(rest).min(end.max(from));
         Bar { from, to, what: sentence(&timed_fault.fault, "m", &plan.shape) }
     };
@@ -85,7 +86,8 @@ pub(super) fn sentence(fault: &Fault, noun: &str, shape: &Shape) -> String {
         Fault::PauseLeader { .. } => format!("the leader pauses for {rest}"),
         Fault::Cut { from, to, both, .. } => {
             let back = if both == 1 { " and back" } else { "" };
-            let (from, to) = (members(from), members(to));
+            let from = members(from);
+            let to = members(to);
             format!("messages from {from} to {to}{back} are lost for {rest}")
         }
         Fault::IsolateLeader { way, .. } => {

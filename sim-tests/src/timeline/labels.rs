@@ -14,7 +14,8 @@ pub(super) fn member(id: &str, names: &Names) -> String {
 /// Adds names to `member 8e9e05c52164694d`, and writes `lease 255` as `lease 00000000000000ff`.
 /// Text in quotes is a client's, and stays.
 pub(super) fn relabel(text: &mut String, names: &Names) {
-    let (mut noun, mut is_quoted) = ("", false);
+    let mut noun = "";
+    let mut is_quoted = false;
     let words = text.split(' ').map(|word| {
         let number = word.trim_end_matches([',', ':', ';', ')']);
         let label = match (noun, number.parse::<i64>()) {

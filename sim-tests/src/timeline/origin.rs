@@ -1,7 +1,8 @@
 //! The events that made the state wrong, which may come long before the check that fails.
 //!
-//! Replays first look for the [onset](find_first_error) of a wrong state. Some checks cannot be made
-//! earlier, because they need a cluster at rest. For those, the plan is cut earlier and earlier.
+//! Replays first look for the [onset](find_first_error) of a wrong state. Some checks cannot be
+//! made earlier, because they need a cluster at rest. For those, the plan is cut earlier and
+//! earlier.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -41,7 +42,8 @@ pub fn explain<S: Scenario>(schedule: &Schedule, lines: usize) -> Account {
 }
 
 fn find<S: Scenario>(schedule: &Schedule, failure: &Failure) -> Option<Origin> {
-    let (times, failed_at) = (planned_times(&schedule.plan), failure.at()?);
+    let times = planned_times(&schedule.plan);
+    let failed_at = failure.at()?;
     if times.len() > PLANNED_MAX {
         return None;
     }

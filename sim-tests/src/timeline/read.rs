@@ -1,8 +1,8 @@
 //! Reads the trace of a run into a [`Picture`].
 //!
-//! The first character of each line names its type (`io-sim/src/world/engine/describe.rs`). A message has
-//! one line when it is sent and one when it arrives, with equal text; an arrival belongs to the
-//! oldest message that has not arrived.
+//! The first character of each line names its type (`io-sim/src/world/engine/describe.rs`). A
+//! message has one line when it is sent and one when it arrives, with equal text; an arrival
+//! belongs to the oldest message that has not arrived.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -92,7 +92,8 @@ impl Reader {
         let machine = self.machine(node);
         machine.lives.push((at, Some(why)));
         for write in machine.writes.iter_mut().rev().take_while(|it| it.to.is_none()) {
-            (write.to, write.is_lost) = (Some(at), true);
+            write.to = Some(at);
+            write.is_lost = true;
         }
     }
 
@@ -134,7 +135,8 @@ impl Reader {
                 let waiting = self.under_way.get_mut(&(other, own, what));
                 let Some(place) = waiting.and_then(VecDeque::pop_front) else { return };
                 let arrow = &mut self.picture.arrows[place];
-                (arrow.to, arrow.arrived) = (Some(node), Some(at));
+                arrow.to = Some(node);
+                arrow.arrived = Some(at);
             }
             _ => {}
         }

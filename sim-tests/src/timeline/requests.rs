@@ -16,7 +16,8 @@ use crate::history::{Call, Detail};
 
 /// Kind, words, and complete words if they say more.
 pub(super) fn in_words(call: &Call) -> (Kind, String, String) {
-    let (short, full) = (Detail::SHORT.call(call), Detail::FULL.call(call));
+    let short = Detail::SHORT.call(call);
+    let full = Detail::FULL.call(call);
     let kind = match call {
         Call::MemberAdd(_)
         | Call::MemberRemove(_)

@@ -272,7 +272,8 @@ pub(crate) fn imports(source: &Source, to_root: &str) -> Vec<(usize, String)> {
 
 /// The first segments of `{a::b, c::{d, e}}`.
 fn group(text: &str) -> Vec<&str> {
-    let (mut depth, mut segments) = (0, Vec::new());
+    let mut depth = 0;
+    let mut segments = Vec::new();
     for (place, byte) in text.bytes().enumerate() {
         match byte {
             b'{' => depth += 1,

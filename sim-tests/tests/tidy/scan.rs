@@ -200,7 +200,8 @@ fn skip(bytes: &[u8], place: usize) -> usize {
 }
 
 fn comment(rest: &[u8]) -> usize {
-    let (mut depth, mut place) = (0, 0);
+    let mut depth = 0;
+    let mut place = 0;
     while place < rest.len() {
         match &rest[place..] {
             [b'/', b'*', ..] => (depth, place) = (depth + 1, place + 2),

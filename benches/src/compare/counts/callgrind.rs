@@ -94,7 +94,8 @@ fn parse(dump: &str) -> Outcome<Counts> {
         let (number, name) = str::split_once(text, ' ').unwrap_or((text, ""));
         *names.entry(number).or_insert(name)
     };
-    let (mut function, mut callee) = ("", "");
+    let mut function = "";
+    let mut callee = "";
     let [mut instructions, mut allocations, mut system_calls] = Counts::default();
     let mut lines = dump.lines();
     while let Some(line) = lines.next() {

@@ -65,7 +65,8 @@ const KINDS: [(Kind, &str); 6] = [
 type Costs = Vec<(&'static str, Counts)>;
 
 pub(crate) fn run(args: &Args, before: &Path) -> Outcome<()> {
-    let (now, out) = (find_quorate(args)?, args.out_dir());
+    let now = find_quorate(args)?;
+    let out = args.out_dir();
     fs::create_dir_all(&out)?;
     let bar = progress((2 * (ROUNDS + 1) * KINDS.len()) as u64);
     let (costs_before, costs_now) = thread::scope(|scope| {

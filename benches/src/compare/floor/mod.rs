@@ -139,7 +139,8 @@ async fn serve_baseline(journal: Journal, addr: SocketAddr) -> Outcome<()> {
         traffic: Traffic::default(),
     };
     let place = Address::Port { host: addr.ip().to_string(), port: addr.port() };
-    let (bound, threads) = (bind(&place)?, IoThreads::for_clients()?);
+    let bound = bind(&place)?;
+    let threads = IoThreads::for_clients()?;
     threads.on_each(keep_reply);
     eprintln!("{}", crate::servers::READY);
     Connections::default().accept(bound, Arc::new(port), &threads).await;

@@ -46,9 +46,12 @@ pub(crate) fn measure(load: Load, dir: &Path) -> Outcome<(f64, Duration)> {
     let start = |((caller, callee), disk), followers| {
         (caller, std::thread::spawn(move || serve(callee, disk, followers)))
     };
-    let ((first, one), (second, other)) = (start(member()?, None), start(member()?, None));
+    let (first, one) = start(member()?, None);
+    let (second, other) = start(member()?, None);
     let (mut client, leader) = start(member()?, Some([first, second]));
-    let (puts, begun, mut count) = (vec![7; load.puts * load.value_bytes], Instant::now(), 0.0);
+    let puts = vec![7; load.puts * load.value_bytes];
+    let begun = Instant::now();
+    let mut count = 0.0;
     while begun.elapsed() < load.lasts {
         let due = Duration::from_secs_f64(load.rate.map_or(0.0, |rate| count / rate as f64));
         std::thread::sleep(due.saturating_sub(begun.elapsed()));
@@ -67,7 +70,8 @@ fn serve(
     mut disk: DiskFloor,
     mut followers: Option<[Caller; 2]>,
 ) -> Outcome<Duration> {
-    let (mut batch, mut sent_at) = (Vec::new(), None::<Instant>);
+    let mut batch = Vec::new();
+    let mut sent_at = None::<Instant>;
     while let Ok(puts) = receive(&mut caller) {
         if let Some([first, second]) = &mut followers {
             send(first, &puts)?;
@@ -100,14 +104,16 @@ fn receive(from: &mut impl Read) -> std::io::Result<Vec<u8>> {
 
 /// A client's certificate costs only in the handshake, so this connection has none.
 fn connect(dir: &Path) -> Outcome<(Caller, Callee)> {
-    let (files, mut roots) = (write_certificates(dir)?, RootCertStore::empty());
+    let files = write_certificates(dir)?;
+    let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(files.cacert)?)?;
     let client = client_builder().with_root_certificates(roots).with_no_client_auth();
-    let (cert, key) =
-        (CertificateDer::from_pem_file(files.cert)?, PrivateKeyDer::from_pem_file(files.key)?);
+    let cert = CertificateDer::from_pem_file(files.cert)?;
+    let key = PrivateKeyDer::from_pem_file(files.key)?;
     let server = server_builder().with_no_client_auth().with_single_cert(vec![cert], key)?;
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let (near, (far, from)) = (TcpStream::connect(listener.local_addr()?)?, listener.accept()?);
+    let near = TcpStream::connect(listener.local_addr()?)?;
+    let (far, from) = listener.accept()?;
     near.set_nodelay(true).and(far.set_nodelay(true))?;
     let caller = StreamOwned::new(ClientConnection::new(Arc::new(client), from.ip().into())?, near);
     Ok((caller, StreamOwned::new(ServerConnection::new(Arc::new(server))?, far)))

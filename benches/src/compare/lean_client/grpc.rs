@@ -99,7 +99,9 @@ impl Protocol for Grpc {
         out: &mut Vec<u8>,
     ) -> Outcome<bool> {
         while let Some(mut head) = input.get(..FRAME_HEAD_BYTES) {
-            let (length, kind, flags) = (head.get_uint(3) as usize, head.get_u8(), head.get_u8());
+            let length = head.get_uint(3) as usize;
+            let kind = head.get_u8();
+            let flags = head.get_u8();
             if input.len() < FRAME_HEAD_BYTES + length {
                 break;
             }

@@ -92,7 +92,8 @@ impl Protocol for Jute {
             input.advance(LENGTH_BYTES);
             let mut answer = input.split_to(length as usize);
             let Some(call) = call else { return Ok(true) };
-            let (number, _transaction) = (answer.try_get_i32()?, answer.try_get_i64()?);
+            let number = answer.try_get_i32()?;
+            let _transaction = answer.try_get_i64()?;
             let error = answer.try_get_i32()?;
             if error != 0 {
                 return Err(format!("ZooKeeper refused a call with error {error}").into());
@@ -146,7 +147,8 @@ mod tests {
         let get = Call::Get { key: "/k".into(), is_fresh: true, value_bytes: 2 };
         let txn = Call::Put { pairs: vec![("/k".into(), "v".into()); 2], are_new: false };
         let take = |call: &Call, number: i32, error: i32, first: i32| {
-            let (mut jute, mut input) = (Jute::default(), Vec::new());
+            let mut jute = Jute::default();
+            let mut input = Vec::new();
             jute.ask(call, &mut Vec::new());
             put_text(&mut input, &[number, 0, 0, error, first].map(i32::to_be_bytes).concat());
             jute.take(Some(call), &mut input[..].into(), &mut Vec::new()).ok()

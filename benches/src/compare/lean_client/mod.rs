@@ -71,7 +71,8 @@ impl LeanClient {
 
     /// Makes these calls, one after the other. All must succeed.
     pub(crate) async fn run(mut self, calls: impl Iterator<Item = Call>) -> Outcome<Stats> {
-        let (begun, mut stats) = (Instant::now(), Stats::default());
+        let begun = Instant::now();
+        let mut stats = Stats::default();
         for call in calls {
             let called = Instant::now();
             self.call(&call).await?;

@@ -76,7 +76,8 @@ const CASES: [Case; 14] = [
 
 /// The rows of the cases, and that of the idle server's memory.
 pub(super) const ROWS: &[Row] = &{
-    let (mut rows, mut at) = ([Row::Memory; CASES.len() + 1], 0);
+    let mut rows = [Row::Memory; CASES.len() + 1];
+    let mut at = 0;
     while at < CASES.len() {
         rows[at] = CASES[at].row;
         at += 1;
@@ -104,7 +105,8 @@ pub(super) fn run_small_store(run: &mut Run<'_>) -> Outcome<()> {
 }
 
 fn run_cases(run: &mut Run<'_>, cases: Vec<Case>) -> Outcome<()> {
-    let (cluster, sizes) = (run.start()?, run.sizes());
+    let cluster = run.start()?;
+    let sizes = run.sizes();
     std::thread::sleep(SETTLED_AFTER);
     run.note_rss(Row::Memory, "idle", &cluster)?;
     if cases.is_empty() {
@@ -153,7 +155,8 @@ impl Case {
     }
 
     fn measure(self, run: &mut Run<'_>, cluster: &Cluster) -> Outcome<()> {
-        let (sizes, load) = (run.sizes(), self.load(cluster, run.args.threads));
+        let sizes = run.sizes();
+        let load = self.load(cluster, run.args.threads);
         let name = self.name(&sizes);
         run.show(&name);
         let target = cluster.target()?;
@@ -177,7 +180,8 @@ impl Case {
         bench_run: &Arc<BenchRun>,
         sizes: &Sizes,
     ) -> Result<Vec<Stats>, String> {
-        let (keys, value) = (data::keys(sizes.keys), noise(0, VALUE_BYTES));
+        let keys = data::keys(sizes.keys);
+        let value = noise(0, VALUE_BYTES);
         let ask = |calls| data::drive_calls(target, load, bench_run, calls);
         match self.kind {
             Kind::Put => ask(data::puts(keys, VALUE_BYTES)),

@@ -20,8 +20,10 @@ const BATCH: i64 = 100;
 const ENDED_WITHIN: Duration = Duration::from_secs(150);
 
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
-    let (cluster, sizes) = (run.start()?, run.sizes());
-    let (leases, windows) = (sizes.ending_leases, sizes.calm_windows);
+    let cluster = run.start()?;
+    let sizes = run.sizes();
+    let leases = sizes.ending_leases;
+    let windows = sizes.calm_windows;
     run.show("granting leases");
     let end = Instant::now() + sizes.ending_after;
     cluster.ask(async |connection| grant_all(&connection, leases, end).await)?;
@@ -31,14 +33,17 @@ pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
     run.show("puts while leases end");
     let before = calm(&cluster, windows, sizes.measured)?;
     std::thread::sleep((end + Duration::from_secs(1)).saturating_duration_since(Instant::now()));
-    let (started, mut meanwhile, mut left) = (Instant::now(), Vec::new(), usize::MAX);
+    let started = Instant::now();
+    let mut meanwhile = Vec::new();
+    let mut left = usize::MAX;
     while started.elapsed() < ENDED_WITHIN && left > 0 {
         meanwhile.push(paced(&cluster, sizes.measured)?);
         left = cluster.ask(count)?;
     }
     let case = format!("{leases} ending at once");
     if left > 0 {
-        let (server, seconds) = (run.flavour().name(), started.elapsed().as_secs());
+        let server = run.flavour().name();
+        let seconds = started.elapsed().as_secs();
         return Err(format!("{server}: {left} of {case} are there after {seconds} s").into());
     }
     let with = Waits::middle(&meanwhile);
@@ -52,7 +57,8 @@ pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
 async fn grant_all(connection: &Connection, leases: i64, end: Instant) -> Outcome<()> {
     let mut granting = JoinSet::new();
     for first in 1..=GRANTERS {
-        let (mut lease, mut kv) = (connection.lease(), connection.kv());
+        let mut lease = connection.lease();
+        let mut kv = connection.kv();
         granting.spawn(async move {
             let own: Vec<i64> = (first..=leases).step_by(GRANTERS as usize).collect();
             for &id in &own {

@@ -20,7 +20,8 @@ const COMPACT_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
     let cluster = run.start()?;
-    let (target, load) = (cluster.target()?, run.load(CLIENTS, &cluster));
+    let target = cluster.target()?;
+    let load = run.load(CLIENTS, &cluster);
     run.show("fills");
     let plane = ControlPlane::create(&target, (NODES, PODS_PER_NODE), COMPACT_INTERVAL)?;
     let name = format!("control plane/{CLIENTS}");

@@ -18,7 +18,8 @@ const VALUE_BYTES: usize = 4 << 10;
 const UNARY: usize = 5;
 
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
-    let (cluster, list_mib) = (run.start()?, run.sizes().list_mib);
+    let cluster = run.start()?;
+    let list_mib = run.sizes().list_mib;
     run.show("fills");
     let keys = (list_mib << 20) / VALUE_BYTES as u64;
     Fill::all(data::keys(keys), VALUE_BYTES).run(&cluster)?;
@@ -51,7 +52,8 @@ fn list(cluster: &Cluster, bytes_min: u64) -> Outcome<()> {
         let list = Unread::new("/etcdserverpb.KV/Range", &data::everything());
         let mut lists = JoinSet::new();
         for _ in 0..UNARY {
-            let (list, connection) = (list.clone(), connection.clone());
+            let list = list.clone();
+            let connection = connection.clone();
             lists.spawn(async move { list.call(&connection).await });
         }
         while let Some(list) = lists.join_next().await {

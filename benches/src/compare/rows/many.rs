@@ -18,7 +18,8 @@ const STEPS: u64 = 4;
 
 /// Measures a million keys.
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
-    let (keys, counts) = (run.sizes().many_keys, run.args.wants(Row::Count));
+    let keys = run.sizes().many_keys;
+    let counts = run.args.wants(Row::Count);
     measure(run, keys, VALUE_BYTES, counts)
 }
 
@@ -32,7 +33,8 @@ fn measure(run: &mut Run<'_>, keys: u64, value_bytes: usize, counts: bool) -> Ou
     let name = |keys: u64| format!("{keys} keys of {}", format_bytes(value_bytes));
     let mut cluster = run.start()?;
     for step in 0..STEPS {
-        let (first, last) = (keys * step / STEPS, keys * (step + 1) / STEPS);
+        let first = keys * step / STEPS;
+        let last = keys * (step + 1) / STEPS;
         run.show(&format!("writing {}", name(last)));
         Fill { keys: data::keys(keys), value_bytes, first, last }.run(&cluster)?;
         std::thread::sleep(SETTLED_AFTER);

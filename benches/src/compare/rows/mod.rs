@@ -164,7 +164,8 @@ impl Run<'_> {
     }
 
     fn show(&self, what: &str) {
-        let (name, round) = (self.flavour().name(), self.round);
+        let name = self.flavour().name();
+        let round = self.round;
         self.bar.set_message(format!("round {round} {name} {what}"));
     }
 
@@ -182,7 +183,9 @@ impl Run<'_> {
         if !self.args.wants(row) {
             return;
         }
-        let (members, round, flavour) = (self.members, self.round, self.flavour());
+        let members = self.members;
+        let round = self.round;
+        let flavour = self.flavour();
         self.figures.push(Figure {
             members,
             round,

@@ -23,19 +23,24 @@ const COMPACT_INTERVAL: Duration = Duration::from_secs(20);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
-    let (cluster, count, lasts) = (run.start()?, run.sizes().many_keys, run.sizes().overwrites);
+    let cluster = run.start()?;
+    let count = run.sizes().many_keys;
+    let lasts = run.sizes().overwrites;
     run.show("fills");
     Fill::all(data::keys(count), VALUE_BYTES).run(&cluster)?;
     run.show(CASE);
-    let (target, load) = (cluster.target()?, run.load(CLIENTS, &cluster));
+    let target = cluster.target()?;
+    let load = run.load(CLIENTS, &cluster);
     let limits = RunLimits { lasts: Some(lasts), rate: Some(RATE), ..RunLimits::default() };
-    let (puts, before) = (data::puts(data::keys(count), VALUE_BYTES), cluster.written_bytes()?);
+    let puts = data::puts(data::keys(count), VALUE_BYTES);
+    let before = cluster.written_bytes()?;
     let (measured, disk) = std::thread::scope(|scope| {
         let compacting = scope.spawn(|| compact_for(&cluster, lasts));
         let put = || window(&cluster, limits, |it| data::drive_calls(&target, &load, it, puts));
         (peak_rss(&cluster, put), compacting.join())
     });
-    let ((seen, rss), disk) = (measured?, disk.map_err(|_| "the compactions panicked")??);
+    let (seen, rss) = measured?;
+    let disk = disk.map_err(|_| "the compactions panicked")??;
     let over_values = |bytes: u64, values: u64| bytes as f64 / (values as f64 * VALUE_BYTES as f64);
     run.note_window(Row::Overwrites, CASE, &seen, &seen.tracks[0])?;
     run.note(Row::Overwrites, CASE, Metric::RssMib, mib(rss));
@@ -49,7 +54,9 @@ pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
 
 /// Compacts regularly, and returns the peak of the disk space.
 fn compact_for(cluster: &Cluster, lasts: Duration) -> Outcome<u64> {
-    let (begun, mut due, mut peak) = (Instant::now(), COMPACT_INTERVAL, 0);
+    let begun = Instant::now();
+    let mut due = COMPACT_INTERVAL;
+    let mut peak = 0;
     while begun.elapsed() < lasts {
         std::thread::sleep(SAMPLE_INTERVAL);
         if begun.elapsed() >= due {

@@ -14,11 +14,13 @@ use crate::sizes::{OBJECT_BYTES, PAGE_KEYS};
 const CLIENTS: usize = 8;
 
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
-    let (cluster, keys) = (run.start()?, run.sizes().page_keys);
+    let cluster = run.start()?;
+    let keys = run.sizes().page_keys;
     run.show("fills");
     Fill::all(data::keys(keys), OBJECT_BYTES).run(&cluster)?;
     run.show("listing");
-    let (load, target) = (run.load(CLIENTS, &cluster), cluster.target()?);
+    let load = run.load(CLIENTS, &cluster);
+    let target = cluster.target()?;
     let seen = window(&cluster, run.limits(), |bench_run| {
         drive(&target, &load, bench_run, move |connection, _| {
             Pages::new(connection, data::all_keys(), keys as usize, PAGE_KEYS)

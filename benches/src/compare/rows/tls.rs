@@ -34,7 +34,8 @@ pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
         }
         let cluster = run.start_with(Setup::MutualTls)?;
         run.show(name);
-        let (target, load) = (cluster.target()?, run.load(clients, &cluster));
+        let target = cluster.target()?;
+        let load = run.load(clients, &cluster);
         let puts = data::puts(data::keys(run.sizes().keys), value_bytes);
         let limits = RunLimits { rate, ..run.limits() };
         let seen = window(&cluster, limits, |it| data::drive_calls(&target, &load, it, puts))?;
@@ -49,7 +50,8 @@ pub(super) fn run_watched(run: &mut Run<'_>) -> Outcome<()> {
     for &(name, clients, value_bytes, rate) in &CASES[..2] {
         let cluster = run.start_with(Setup::MutualTls)?;
         run.show(name);
-        let (members, (key, range_end)) = (usize::from(run.members), data::all_keys());
+        let members = usize::from(run.members);
+        let (key, range_end) = data::all_keys();
         let fan = Fan {
             streams: members,
             watches: 1,
@@ -60,7 +62,8 @@ pub(super) fn run_watched(run: &mut Run<'_>) -> Outcome<()> {
             is_closed: false,
         };
         // Each thread writes to one member.
-        let (target, load) = (cluster.target()?, Load::new(clients, members, clients.min(members)));
+        let target = cluster.target()?;
+        let load = Load::new(clients, members, clients.min(members));
         let limits = RunLimits { rate, ..run.limits() };
         let seen = window(&cluster, limits, |it| fan.drive(&target, &load, it))?;
         run.note_window(Row::WatchedPuts, name, &seen, &seen.tracks[PUTS])?;

@@ -28,7 +28,8 @@ const DEFRAGMENTED_WITHIN: Duration = Duration::from_secs(120);
 const STATUS_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
-    let (cluster, sizes) = (run.start()?, run.sizes());
+    let cluster = run.start()?;
+    let sizes = run.sizes();
     run.show("fills");
     fill_large(&cluster, sizes.store_mib)?;
     make_revisions(&cluster, sizes.revisions)?;

@@ -23,7 +23,8 @@ const WRITTEN_AFTER: Duration = Duration::from_secs(4);
 
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
     for (value_bytes, clients) in CASES {
-        let (cluster, name) = (run.start()?, format!("put of {}", format_bytes(value_bytes)));
+        let cluster = run.start()?;
+        let name = format!("put of {}", format_bytes(value_bytes));
         let puts = data::puts(data::keys(KEYS), value_bytes);
         let load = run.load(clients, &cluster);
         run.measure_calls(Row::LargeValues, &name, &cluster, &load, Arc::clone(&puts))?;

@@ -18,7 +18,8 @@ const STEADY: Duration = Duration::from_secs(5);
 const STEADY_WITHIN: Duration = Duration::from_secs(120);
 
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
-    let (cluster, keys) = (run.start()?, run.sizes().version_keys);
+    let cluster = run.start()?;
+    let keys = run.sizes().version_keys;
     for version in 1..=VERSIONS {
         run.show(&format!("writing version {version}"));
         Fill::all(data::keys(keys), VALUE_BYTES).run(&cluster)?;
@@ -34,12 +35,14 @@ pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
 /// The size on disk when it stops changing, or at the timeout.
 fn steady_disk_bytes(cluster: &Cluster) -> Outcome<u64> {
     let begun = Instant::now();
-    let (mut last, mut since) = (cluster.disk_bytes()?, Instant::now());
+    let mut last = cluster.disk_bytes()?;
+    let mut since = Instant::now();
     while since.elapsed() < STEADY && begun.elapsed() < STEADY_WITHIN {
         std::thread::sleep(Duration::from_millis(250));
         let bytes = cluster.disk_bytes()?;
         if bytes != last {
-            (last, since) = (bytes, Instant::now());
+            last = bytes;
+            since = Instant::now();
         }
     }
     Ok(last)

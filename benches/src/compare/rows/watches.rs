@@ -11,7 +11,8 @@ use crate::row::Row;
 const STREAM_WATCHES: usize = 1_000;
 
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
-    let (cluster, watches) = (run.start()?, run.sizes().idle_watchers);
+    let cluster = run.start()?;
+    let watches = run.sizes().idle_watchers;
     run.note_idle(Row::Memory, &format!("{watches} watches"), &cluster, async |connection| {
         let keys = Keys::numbered("idle/", watches as u64);
         let request = |number: usize| watch_of(keys.name(number as u64), bytes::Bytes::new());

@@ -54,7 +54,8 @@ const CASES: [Case; 5] = [
 ];
 
 pub(super) fn run(run: &mut Run<'_>) -> Outcome<()> {
-    let (cluster, sizes) = (run.start()?, run.sizes());
+    let cluster = run.start()?;
+    let sizes = run.sizes();
     // Paths below ZooKeeper's root, as long as the keys of the other rows.
     let keys = Keys::numbered("/key", sizes.keys);
     let mut driver = Driver { cluster: &cluster, keys, turns: 0 };
@@ -111,12 +112,13 @@ impl Driver<'_> {
         for address in self.cluster.client_addrs.iter().cycle().take(case.clients) {
             clients.push(LeanClient::connect(self.cluster.flavour, *address).await?);
         }
-        let (begun, cpu_before) = (Instant::now(), self.cluster.cpu_seconds()?);
+        let begun = Instant::now();
+        let cpu_before = self.cluster.cpu_seconds()?;
         let mut running = JoinSet::new();
         for (first, client) in (self.turns..).zip(clients) {
             let turns = (first..self.turns.saturating_add(calls)).step_by(case.clients);
-            let (turns, keys) =
-                (turns.take_while(move |_| begun.elapsed() < lasts), self.keys.clone());
+            let turns = turns.take_while(move |_| begun.elapsed() < lasts);
+            let keys = self.keys.clone();
             running.spawn(client.run(turns.map(move |turn| case.call(&keys, turn))));
         }
         let all_stats = running.join_all().await.into_iter().collect::<Outcome<Vec<Stats>>>()?;

@@ -14,7 +14,8 @@ use crate::servers::Cluster;
 
 /// A watch of all keys from the first revision.
 pub(super) fn everything() -> WatchCreateRequest {
-    let (key, range_end) = (Bytes::from_static(b"\0"), Bytes::from_static(b"\0"));
+    let key = Bytes::from_static(b"\0");
+    let range_end = Bytes::from_static(b"\0");
     WatchCreateRequest { start_revision: 1, ..watch_of(key, range_end) }
 }
 

@@ -97,7 +97,8 @@ fn terms(cluster: &Cluster) -> Outcome<Vec<u64>> {
 impl Attack {
     /// Runs the attack until the runtime ends, and counts the successful answers.
     async fn carry_out(self, cluster: &Cluster, answered: &Arc<AtomicU64>) -> Outcome<()> {
-        let (addr, target) = (cluster.client_addrs[0], cluster.target()?);
+        let addr = cluster.client_addrs[0];
+        let target = cluster.target()?;
         let mut held = Vec::new();
         match self {
             Self::Hold(count, bytes) => {
@@ -124,8 +125,9 @@ impl Attack {
                     if number % LISTS == LISTS - 1 {
                         connection = target.line(0).await?;
                     }
-                    let (list, connection, answered) =
-                        (list.clone(), connection.clone(), answered.clone());
+                    let list = list.clone();
+                    let connection = connection.clone();
+                    let answered = answered.clone();
                     tokio::spawn(async move {
                         while list.call(&connection).await.is_ok() {
                             answered.fetch_add(1, Ordering::Relaxed);
@@ -134,7 +136,8 @@ impl Attack {
                 }
             }
             Self::Handshakes => {
-                let (addr, hello) = (cluster.tls_addrs[0], client_hello()?);
+                let addr = cluster.tls_addrs[0];
+                let hello = client_hello()?;
                 for _ in 0..HANDSHAKERS {
                     tokio::spawn(begin_handshakes(addr, hello.clone(), answered.clone()));
                 }
@@ -147,7 +150,8 @@ impl Attack {
 /// The first message of a TLS client. Repeating it costs the client no computation.
 fn client_hello() -> Outcome<Vec<u8>> {
     let config = client_builder().with_root_certificates(RootCertStore::empty());
-    let (config, mut hello) = (Arc::new(config.with_no_client_auth()), Vec::new());
+    let config = Arc::new(config.with_no_client_auth());
+    let mut hello = Vec::new();
     ClientConnection::new(config, "localhost".try_into()?)?.write_tls(&mut hello)?;
     Ok(hello)
 }
@@ -186,7 +190,8 @@ async fn flood(addr: SocketAddr, opening: &'static [u8], more: &'static [u8]) {
 
 /// Sends an oversized request, is refused, and repeats it.
 async fn ask_for_too_much(target: Arc<Target>) {
-    let (key, value) = (Bytes::from_static(b"large"), vec![b'x'; OVERSIZED].into());
+    let key = Bytes::from_static(b"large");
+    let value = vec![b'x'; OVERSIZED].into();
     let put = PutRequest { key, value, ..PutRequest::default() };
     let put = Unread::new("/etcdserverpb.KV/Put", &put);
     loop {

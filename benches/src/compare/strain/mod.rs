@@ -81,15 +81,20 @@ fn measure(
         settle();
         puts()
     };
-    let (mut without, mut with, mut least, mut most) = (Vec::new(), Vec::new(), u64::MAX, 0);
+    let mut without = Vec::new();
+    let mut with = Vec::new();
+    let mut least = u64::MAX;
+    let mut most = 0;
     for _ in 0..args.rounds {
         let (calm, calm_kib) = peak_rss(cluster, puts)?;
         let (strained, strained_kib) = peak_rss(cluster, || beside(&clients, settled_puts))?;
         without.push(calm);
         with.push(strained);
-        (least, most) = (least.min(calm_kib), most.max(strained_kib));
+        least = least.min(calm_kib);
+        most = most.max(strained_kib);
     }
-    let (without, with) = (Waits::middle(&without), Waits::middle(&with));
+    let without = Waits::middle(&without);
+    let with = Waits::middle(&with);
     let latencies = format!(
         "{what:28} put p50 {:7.0} -> {:7.0} us   p99 {:7.0} -> {:7.0} us   {:.2}x",
         without.p50,

@@ -12,7 +12,8 @@ impl Backup {
     /// Panics if two parts of this machine that must agree do not. Simulators and tests call it
     /// once they have taken all outputs and notices; a server never does.
     pub fn check_invariants(&self) {
-        let (now, backlog) = (self.now, &self.backlog);
+        let now = self.now;
+        let backlog = &self.backlog;
         let timer = self.poll_timeout();
         let wake = timer.map_or(Time::FAR, |wake| wake.at);
         assert!(wake > now, "at {now}, {timer:?} is due, but brings no work");
@@ -57,7 +58,8 @@ impl Backup {
     /// The changes that are in no segment are the last ones, and within the role's limits.
     fn check_recent(&self, wake: Time) {
         let Self { recent, recent_bytes, recent_since, points, .. } = self;
-        let (full, count) = (self.settings.segment_bytes, recent.len());
+        let full = self.settings.segment_bytes;
+        let count = recent.len();
         assert!(points.len() <= POINTS_MAX, "{} points are kept", points.len());
         // Each change has a few rows.
         if is_affordable(4 * count, self.now) {
@@ -84,14 +86,16 @@ impl Backup {
 
     /// The heartbeat vouches for all that it can, and for no change that is not even cut.
     fn check_period(&self, periods: &Periods, is_idle: bool) {
-        let (name, end) = (periods.present.name, periods.present.last);
+        let name = periods.present.name;
+        let end = periods.present.last;
         assert!(
             name.number == self.period_number && !name.is_probe(),
             "the heartbeat {name} is not that of period {}",
             self.period_number
         );
         if let (Some(first), Some(last)) = (self.recent.front(), self.recent.back()) {
-            let (first, last) = (first.point(), last.point());
+            let first = first.point();
+            let last = last.point();
             assert!(
                 end.position.index < first.position.index
                     && [periods.present.first.time_ms, first.time_ms, last.time_ms].is_sorted(),
@@ -99,7 +103,8 @@ impl Backup {
                 periods.present
             );
         } else if is_idle && self.backlog.since().is_none() {
-            let (applied, time_of_day) = (self.points.back(), self.time_of_day);
+            let applied = self.points.back();
+            let time_of_day = self.time_of_day;
             assert!(
                 applied.is_some_and(|applied| applied.position == end.position)
                     && time_of_day.is_some_and(|(_, now_ms)| now_ms <= end.time_ms),

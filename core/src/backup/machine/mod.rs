@@ -301,7 +301,8 @@ impl Backup {
             let first = own.take_while(is_near).last().copied();
             let first = first.unwrap_or(Point { time_ms: now_ms, ..last });
             self.period_number += 1;
-            let (term, writer) = (leads.term, mix(self.settings.seed) as u32);
+            let term = leads.term;
+            let writer = mix(self.settings.seed) as u32;
             let name =
                 HeartbeatName { timeline, term, writer, number: self.period_number, index: 0 };
             self.periods = Some(Periods::new(self.now, leads, name, first, self.owner.clone()));

@@ -32,7 +32,9 @@ impl Plan<'_> {
         assert!(catalog.objects.is_sorted(), "the objects of a catalog are not in order");
         assert!(self.heartbeats.is_sorted(), "the heartbeats of a survey are not in order");
         catalog.spans.iter().for_each(check_span);
-        let (mut runs, mut replaced, mut expired) = (Vec::new(), Vec::new(), None);
+        let mut runs = Vec::new();
+        let mut replaced = Vec::new();
+        let mut expired = None;
         for task in self.tasks {
             assert!(
                 self.survey.may_expire || !matches!(task, Task::Expire(_)),
@@ -125,7 +127,8 @@ impl Plan<'_> {
             assert!(is_sound(merged) && parts.iter().all(is_within), "{merged} lacks {parts:?}");
         }
         for pair in self.catalog.objects.windows(2) {
-            let (long, short) = (pair[0].name, pair[1].name);
+            let long = pair[0].name;
+            let short = pair[1].name;
             let is_part = long.last == short.last && long != short && short.after().is_some();
             if is_part && is_sound(&long) && is_sound(&short) {
                 let merged = replaced.iter().find(|task| task.merged.last == short.last);
@@ -169,7 +172,8 @@ impl Plan<'_> {
     /// be merged, up to its limits. Only the last ones, which may become more, are in no run.
     fn check_merges(&self, span: &Span, runs: &mut &[&Run]) {
         let full = self.survey.settings.segment_bytes;
-        let (segments, from) = (&span.segments, self.survey.merged_until.max(self.gone_until));
+        let segments = &span.segments;
+        let from = self.survey.merged_until.max(self.gone_until);
         let mut periods: Vec<_> =
             self.heartbeats.iter().filter(|(name, _)| !name.is_probe()).collect();
         periods.dedup_by_key(|(name, _)| name.term);
@@ -194,7 +198,8 @@ impl Plan<'_> {
         // The first segment shows where the first base joins.
         let mut at = 1;
         while at < segments.len() {
-            let (mut end, mut bytes) = (at + 1, segments[at].bytes);
+            let mut end = at + 1;
+            let mut bytes = segments[at].bytes;
             while may_merge(at)
                 && end < segments.len()
                 && !is_full(end - at, bytes)

@@ -123,7 +123,8 @@ impl Window {
 
 impl Survey {
     pub(super) fn run(self, bucket: &dyn Bucket, now_ms: u64) -> Result<Findings, Fault> {
-        let (mut segments, mut parts) = (Window::default(), Window::default());
+        let mut segments = Window::default();
+        let mut parts = Window::default();
         let mut heartbeats = Vec::new();
         let mut count = 0;
         let mut bucket_ms = self.bucket_ms;
@@ -209,7 +210,9 @@ impl Survey {
         let spans = catalog.spans.iter().filter(is_earlier).chain(own);
         tasks.extend(spans.flat_map(runs).map(Task::Merge));
         if cfg!(debug_assertions) {
-            let (survey, clocks_ms, tasks) = (self, [now_ms, bucket_ms], &tasks[..]);
+            let survey = self;
+            let clocks_ms = [now_ms, bucket_ms];
+            let tasks = &tasks[..];
             Plan { survey, catalog, own, heartbeats, clocks_ms, gone_until, tasks }
                 .check_invariants();
         }
@@ -249,7 +252,8 @@ impl Survey {
 
     fn describe(&self, span: &Span, catalog: &Catalog, bucket_ms: u64) -> Option<OwnSpan> {
         let base = span.bases.last()?;
-        let (index, base_stored_ms) = (base.point.position.index, base.parts.last()?.stored_ms);
+        let index = base.point.position.index;
+        let base_stored_ms = base.parts.last()?.stored_ms;
         let since = span.segments.iter().filter(|segment| segment.name.index() > index);
         let segments = since.clone().count() as u64;
         let age_max = millis(DAY.min(self.settings.retention));

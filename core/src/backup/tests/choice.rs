@@ -11,7 +11,8 @@ const HOUR: Settings = settings(3_600);
 
 /// A leader that has written revisions 1 to 10, in seconds 0 to 9, and was then idle until 20.
 pub(super) fn after_ten_writes() -> (Memory, Leader) {
-    let (bucket, mut leader) = (Memory::default(), Leader::first(HOUR));
+    let bucket = Memory::default();
+    let mut leader = Leader::first(HOUR);
     bucket.run(&mut [&mut leader], 10, true);
     bucket.run(&mut [&mut leader], 10, false);
     (bucket, leader)
@@ -19,7 +20,8 @@ pub(super) fn after_ten_writes() -> (Memory, Leader) {
 
 /// A cluster that is restored now from the newest state of a timeline.
 pub(super) fn restored(bucket: &Memory, parent: u64, id: u64) -> Leader {
-    let (inventory, now_ms) = (bucket.inventory(), bucket.now_ms());
+    let inventory = bucket.inventory();
+    let now_ms = bucket.now_ms();
     let point = inventory.timelines[&timeline(parent)].last();
     let raised = inventory.raised_revision(now_ms, false);
     Leader::branch(id, inventory.origin_of_restore(timeline(parent), point, raised, now_ms))
@@ -93,13 +95,16 @@ fn copy_of_an_old_directory_asks_for_a_timeline_and_uploads_nothing() {
     // It lacks entries, or has as many entries but fewer revisions.
     for (index, revision) in [(7, 10), (10, 7)] {
         let (bucket, mut original) = after_ten_writes();
-        (original.index, original.revision) = (index, revision);
-        let (mut copy, before) = (original.next(HOUR), bucket.names());
+        original.index = index;
+        original.revision = revision;
+        let mut copy = original.next(HOUR);
+        let before = bucket.names();
         bucket.run(&mut [&mut copy], 1, true);
         let [Notice::Branch(origin)] = copy.notices[..] else { panic!("{:?}", copy.notices) };
         assert_eq!((origin.cause(), origin.parent, origin.term), (Cause::Copy, 1, 3));
         assert_eq!(bucket.names(), before);
-        (copy.leads.timeline, copy.leads.origin) = (origin.id, origin);
+        copy.leads.timeline = origin.id;
+        copy.leads.origin = origin;
         copy.apply(&bucket, Some(copy.leads));
         bucket.run(&mut [&mut copy], 1, false);
         assert_eq!(bucket.bases().len(), 2);
@@ -150,7 +155,8 @@ fn time_that_a_clock_repeats_is_ambiguous_and_one_that_it_skips_is_refused() {
 #[test]
 fn times_are_the_leaders_although_its_successor_uploads_the_same_changes() {
     // Each change fills a segment of the follower, whose clock is two seconds ahead.
-    let (bucket, mut leader) = (Memory::default(), Leader::first(HOUR));
+    let bucket = Memory::default();
+    let mut leader = Leader::first(HOUR);
     let mut follower = leader.next(Settings { segment_bytes: 200, ..HOUR });
     follower.skew_ms = 2_000;
     bucket.run(&mut [&mut leader], 1, true);
@@ -177,10 +183,12 @@ fn leader_keeps_its_times_wherever_its_successor_joins_and_whatever_is_merged() 
         // The second one takes over entries 9 and 10.
         let mut second = first.next(merging);
         let mut third = second.next(merging);
-        (second.index, second.revision) = (8, 8);
+        second.index = 8;
+        second.revision = 8;
         (0..2).for_each(|_| second.apply(&bucket, None));
         bucket.run(&mut [&mut second], writes, true);
-        (third.index, third.revision) = (joins_after, joins_after.cast_signed());
+        third.index = joins_after;
+        third.revision = joins_after.cast_signed();
         third.leads.since = second.index + 1;
         (joins_after..second.index).for_each(|_| third.apply(&bucket, None));
         for (seconds, is_busy) in [(1, true), (600, false)] {

@@ -176,8 +176,12 @@ impl Leader {
     /// The first leader of timeline 1, whose revisions equal its indexes.
     pub(super) fn first(settings: Settings) -> Self {
         let mut leads = Leadership::default();
-        (leads.timeline, leads.term, leads.term_before, leads.since) = (1, 2, 1, 1);
-        let (machine, backlog) = (Backup::new(settings), Memory::default());
+        leads.timeline = 1;
+        leads.term = 2;
+        leads.term_before = 1;
+        leads.since = 1;
+        let machine = Backup::new(settings);
+        let backlog = Memory::default();
         Self { machine, backlog, leads, index: 0, revision: 0, skew_ms: 0, notices: Vec::new() }
     }
 
@@ -192,7 +196,8 @@ impl Leader {
     /// The first leader of another timeline.
     pub(super) fn branch(id: u64, origin: Origin) -> Self {
         let mut this = Self { revision: origin.first_revision, ..Self::first(settings(3_600)) };
-        (this.leads.timeline, this.leads.origin) = (id, origin);
+        this.leads.timeline = id;
+        this.leads.origin = origin;
         this
     }
 
@@ -218,8 +223,10 @@ impl Leader {
     /// Applies an entry, as the leader or as a follower.
     pub(super) fn apply(&mut self, bucket: &Memory, leads: Option<Leadership>) {
         let (now, time_ms) = self.tell_time(bucket);
-        (self.index, self.revision) = (self.index + 1, self.revision + 1);
-        let (index, revision) = (self.index, self.revision);
+        self.index = self.index + 1;
+        self.revision = self.revision + 1;
+        let index = self.index;
+        let revision = self.revision;
         let rows = [Self::row(VALUE, revision.unsigned_abs())].into();
         let change = Change { index, revision, time_ms, rows, ..Change::default() };
         self.machine.handle_news(now, [change].into(), leads);

@@ -122,7 +122,8 @@ fn time_in_a_copy_by_a_leader_without_a_heartbeat_is_uncertain() {
     bucket.run(&mut [&mut first], 5, false);
     // The second leader takes over entries 11 and 12, with other times.
     let mut second = first.next(DAY);
-    (second.index, second.revision) = (10, 10);
+    second.index = 10;
+    second.revision = 10;
     (0..2).for_each(|_| second.apply(&bucket, None));
     bucket.run(&mut [&mut second], 1, true);
     bucket.run(&mut [&mut second.next(DAY)], 1, true);

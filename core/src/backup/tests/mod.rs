@@ -88,7 +88,8 @@ fn new_leader_begins_with_the_last_ten_seconds_and_cuts_within_a_second() {
 
 #[test]
 fn memory_is_bounded_while_bucket_and_disk_hang() {
-    let (mut member, mut gaps) = (Member::new(), 0);
+    let mut member = Member::new();
+    let mut gaps = 0;
     for _ in 0..10_000 {
         member.apply(Some(1));
         let is_gap = |output: &&Output| matches!(output, Output::Event(Event::Gap { .. }));

@@ -30,8 +30,8 @@ fn owned(mut leader: Leader, owner: Owner) -> Leader {
 }
 
 fn after_ten_writes() -> (Memory, Leader) {
-    let (bucket, mut leader) =
-        (Memory::default(), owned(Leader::first(settings(3_600)), production()));
+    let bucket = Memory::default();
+    let mut leader = owned(Leader::first(settings(3_600)), production());
     bucket.run(&mut [&mut leader], 10, true);
     bucket.run(&mut [&mut leader], 5, false);
     (bucket, leader)
@@ -91,7 +91,8 @@ fn data_that_returns_is_told_of_its_newest_descendant() {
 fn copy_writes_nothing_to_the_timeline_of_its_original() {
     for other_owner in other_owners() {
         let (bucket, leader) = after_ten_writes();
-        let (before, mut copy) = (bucket.names(), owned(leader.next(settings(3_600)), other_owner));
+        let before = bucket.names();
+        let mut copy = owned(leader.next(settings(3_600)), other_owner);
         bucket.run(&mut [&mut copy], 5, true);
         assert_eq!(bucket.names(), before);
         assert!(copy.notices.iter().any(|notice| matches!(notice, Notice::Branch(_))));
@@ -100,7 +101,8 @@ fn copy_writes_nothing_to_the_timeline_of_its_original() {
 
 #[test]
 fn copy_is_restored_only_by_name_also_if_its_original_is_gone() {
-    let (bucket, [other_owner, _]) = (Memory::default(), other_owners());
+    let bucket = Memory::default();
+    let [other_owner, _] = other_owners();
     let origin = Origin::branch(Cause::Copy, 1, 10, bucket.now_ms(), 2);
     bucket.run(&mut [&mut owned(Leader::branch(2, origin), other_owner.clone())], 10, true);
     let inventory = bucket.inventory();

@@ -9,7 +9,8 @@ const DAY: u64 = 86_400;
 
 /// A leader that has written for 15 seconds, with bases after entries 1, 6 and 11.
 fn with_three_bases(retention: u64) -> (Memory, Leader) {
-    let (bucket, mut leader) = (Memory::default(), Leader::first(settings(retention)));
+    let bucket = Memory::default();
+    let mut leader = Leader::first(settings(retention));
     for _ in 0..3 {
         leader.machine.ask_for_base();
         bucket.run(&mut [&mut leader], 5, true);
@@ -26,7 +27,8 @@ fn damage_base(bucket: &Memory, index: u64) {
 
 #[test]
 fn merged_segments_replace_their_parts_and_keep_each_revision_and_time() {
-    let (bucket, small) = (Memory::default(), Settings { segment_bytes: 16_384, ..settings(100) });
+    let bucket = Memory::default();
+    let small = Settings { segment_bytes: 16_384, ..settings(100) };
     let mut leader = Leader::first(small);
     bucket.run(&mut [&mut leader], 11, true);
     bucket.run(&mut [&mut leader], 60, false);
@@ -80,7 +82,8 @@ fn full_bucket_is_freed_and_then_gets_the_changes_that_have_waited() {
 
 /// Writes one segment in each second, with a retention of 30 days.
 fn write_for(seconds: u64) {
-    let (bucket, mut leader) = (Memory::default(), Leader::first(settings(30 * DAY)));
+    let bucket = Memory::default();
+    let mut leader = Leader::first(settings(30 * DAY));
     for second in 0..seconds {
         bucket.run(&mut [&mut leader], 1, true);
         let objects = bucket.objects.borrow().len();
@@ -110,7 +113,8 @@ fn month_of_writes_takes_at_most_ten_thousand_objects() {
 #[test]
 fn emptied_bucket_gets_a_base_long_before_the_next_survey() {
     for is_busy in [false, true] {
-        let (bucket, mut leader) = (Memory::default(), Leader::first(settings(48 * 3_600)));
+        let bucket = Memory::default();
+        let mut leader = Leader::first(settings(48 * 3_600));
         bucket.run(&mut [&mut leader], 40, true);
         bucket.objects.borrow_mut().clear();
         bucket.run(&mut [&mut leader], 20, is_busy);

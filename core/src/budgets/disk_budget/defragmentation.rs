@@ -83,7 +83,8 @@ impl DefragmentationSchedule {
         }
         self.repeats =
             if is_new { 0 } else { REPEATS_MAX.min(self.repeats + u32::from(is_repeat)) };
-        (self.under_way, self.is_converting) = (Some(size.removed), is_converting);
+        self.under_way = Some(size.removed);
+        self.is_converting = is_converting;
         Some(if is_new { Scope::Incremental } else { Scope::Full })
     }
 
@@ -114,7 +115,8 @@ impl DefragmentationSchedule {
             self.conversions = RETRIES_MAX.min(self.conversions + 1);
         }
         if is_complete {
-            (self.removed, self.failures) = (removed, 0);
+            self.removed = removed;
+            self.failures = 0;
         } else {
             self.rests_until = Some(now + RETRY_REST * (1 << self.failures));
             self.failures = RETRIES_MAX.min(self.failures + 1);

@@ -105,7 +105,8 @@ pub struct NoSpace {
 
 impl fmt::Display for NoSpace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (needed, free) = (self.needed.div_ceil(1 << 20), self.free >> 20);
+        let needed = self.needed.div_ceil(1 << 20);
+        let free = self.free >> 20;
         let kept = self.kept.div_ceil(1 << 20);
         write!(
             f,
@@ -159,8 +160,8 @@ impl DiskBudget {
         disk: Disk,
         expected: u64,
     ) -> Result<ClaimId, NoSpace> {
-        let (id, claim) =
-            (ClaimId(self.next_claim), Claim { work, start: disk, expected, piece: 0, granted: 0 });
+        let id = ClaimId(self.next_claim);
+        let claim = Claim { work, start: disk, expected, piece: 0, granted: 0 };
         let mut needed = expected;
         if work == Work::IncomingSnapshot {
             // A member with a low disk could not take the entries that follow.

@@ -76,7 +76,8 @@ fn choose(segments: &[SegmentSize], is_complete: bool) -> Vec<bool> {
     order.sort_by_key(|at| Reverse(segments[*at].share()));
     let mut chosen = alloc::vec![false; segments.len()];
     for at in order {
-        let (garbage, share) = (segments[at].garbage, segments[at].share());
+        let garbage = segments[at].garbage;
+        let share = segments[at].share();
         let is_worth = share >= if wanted > 0 { SHARE_MIN } else { SHARE_ALWAYS };
         chosen[at] = garbage > 0 && (is_complete || is_worth);
         wanted = wanted.saturating_sub(garbage);
@@ -116,12 +117,13 @@ mod tests {
         for count in [100, 1_000] {
             let full = SegmentSize { live: STORE_SEGMENT_BYTES, garbage: 0 };
             let mut segments = alloc::vec![full; count];
-            let (mut copied, mut added) = (0, 0);
+            let mut copied = 0;
+            let mut added = 0;
             for round in 0..200 {
                 for (at, segment) in (0..).zip(&mut segments) {
                     let removed = segment.live * (40 + sample(1, 1, round, at) % 21) / 1_000;
-                    (segment.live, segment.garbage) =
-                        (segment.live - removed, segment.garbage + removed);
+                    segment.live = segment.live - removed;
+                    segment.garbage = segment.garbage + removed;
                 }
                 segments.extend(core::iter::repeat_n(full, count / 20));
                 added += (count / 20) as u64 * full.live;

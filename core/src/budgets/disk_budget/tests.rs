@@ -66,7 +66,8 @@ fn low_disk_needs_a_margin_to_have_room_again() {
 
 #[test]
 fn expected_space_is_promised_once() {
-    let (mut budget, disk) = (budget(), data_disk(1_000));
+    let mut budget = budget();
+    let disk = data_disk(1_000);
     let first = budget.begin(NOW, Work::AutomaticDefragmentation, disk, 600 * MIB).unwrap();
     let refusal = budget.begin(NOW, Work::IncomingSnapshot, disk, 400 * MIB).unwrap_err();
     assert_eq!(

@@ -135,7 +135,8 @@ impl Join {
 
     /// Says which listed machines this one reaches, and what it waits for.
     pub(crate) fn status(&self) -> pb::QuorateClusterStatus {
-        let (own, contacts) = (&self.own, &self.contacts);
+        let own = &self.own;
+        let contacts = &self.contacts;
         let wait = self.wait.as_ref().unwrap_or(&Wait::FirstAnswers);
         let mut status = status::before_start(&own.name, &wait.to_string());
         let listed = self.settings.addresses.iter();
@@ -453,7 +454,8 @@ impl Join {
 }
 
 fn peer(member: &pb::Member) -> Peer {
-    let (name, peer_urls) = (member.name.clone(), member.peer_ur_ls.clone());
+    let name = member.name.clone();
+    let peer_urls = member.peer_ur_ls.clone();
     Peer { id: MemberId(member.id), name, peer_urls }
 }
 

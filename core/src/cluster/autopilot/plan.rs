@@ -191,7 +191,8 @@ impl Plan<'_> {
     }
 
     fn keep_size(&self) -> Option<Planned<'_>> {
-        let (voters, wanted) = (self.own.count_voters(), voters_wanted(self.facts));
+        let voters = self.own.count_voters();
+        let wanted = voters_wanted(self.facts);
         let (change, reason) = if voters > wanted {
             let voter = self.choose_surplus()?;
             (removal(voter), Reason::Surplus { voter, voters, wanted })

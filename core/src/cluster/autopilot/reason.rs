@@ -84,7 +84,8 @@ impl fmt::Display for Reason<'_> {
                 write!(f, "promotes {}: it has caught up, and a voter is missing", label(spare))
             }
             Self::VoterRetired { spare, voter } => {
-                let (spare, voter) = (label(spare), label(voter));
+                let spare = label(spare);
+                let voter = label(voter);
                 write!(f, "promotes {spare}: it has caught up, and {voter} is retired")
             }
             Self::SpareGone(spare) => {

@@ -296,7 +296,8 @@ impl Plan<'_> {
             let leaving = label(leaving);
             return Some(format!("removes {leaving} after its last calls, if a quorum keeps up"));
         }
-        let (voters, wanted) = (self.own.count_voters(), voters_wanted(self.facts));
+        let voters = self.own.count_voters();
+        let wanted = voters_wanted(self.facts);
         if voters > wanted {
             return Some("removes a voter once the others have kept up for a while".into());
         }

@@ -70,7 +70,8 @@ fn running(cluster: u64) -> Profile {
 
 #[test]
 fn machines_found_a_cluster_only_if_they_agree() {
-    let (a, b) = (|list| settings("a", list), |list| settings("b", list));
+    let a = |list| settings("a", list);
+    let b = |list| settings("b", list);
     let three = |settings: Settings| Settings { initial_voters: 3, ..settings };
     let from = |backup: &str, settings: Settings| Settings { restore: backup.into(), ..settings };
     for (all, expected) in [
@@ -143,7 +144,8 @@ fn founders_are_automatic_before_the_first_roster() {
 /// Member 1 of cluster 1, with this leader. It is listed at `a`, and member 2 at `b`. The roster
 /// also names a newcomer 7.
 fn led_by(leader: Option<MemberId>, replace_after: Duration) -> Autopilot {
-    let (cluster, member) = (ClusterId(1), MemberId(1));
+    let cluster = ClusterId(1);
+    let member = MemberId(1);
     let opened = Opened { cluster, member, ..Opened::default() };
     let settings = Settings { replace_after, ..settings("a", "a b") };
     let mut machine = Autopilot::new(settings, &opened, Time::ZERO);
@@ -207,7 +209,8 @@ fn member_says_what_it_finds_at_each_address() {
 /// The roster or the change of the first step of a leader at `url`, whose members 2 and up answer
 /// at `b`, `c` and so on. Its roster has the members 1 to 3, and their number as its size.
 fn first_step(url: &str, voters: u8, resize: Option<u32>, reached: &str) -> Option<String> {
-    let (cluster, member) = (ClusterId(1), MemberId(1));
+    let cluster = ClusterId(1);
+    let member = MemberId(1);
     let opened = Opened { cluster, member, ..Opened::default() };
     let settings = Settings { replace_after: Duration::from_secs(300), ..settings(url, "a b c") };
     let mut leader = Autopilot::new(settings, &opened, Time::ZERO);
@@ -323,7 +326,8 @@ fn recovery_is_advised_only_if_empty_machines_answer_for_most_voters() {
     };
     let members = (1..).zip(["a", "b", "c"]).map(voter).collect();
     let own = &Profile { member: 1, members, ..running(1) };
-    let (empty, silent) = (Reply::Profile(Box::default()), Reply::Failed("refused".into()));
+    let empty = Reply::Profile(Box::default());
+    let silent = Reply::Failed("refused".into());
     let peer = |leader| Reply::Profile(Profile { member: 3, leader, ..running(1) }.into());
     for (replies, is_advised, may_be_forced) in [
         ([&empty, &empty], true, true),

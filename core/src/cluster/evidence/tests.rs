@@ -6,7 +6,8 @@ const CLUSTER: ClusterId = ClusterId(0xc1);
 /// A member whose log ends at the first term and index, and has committed the second.
 fn member(id: u64, end: (u64, u64), committed: (u64, u64)) -> Evidence<'static> {
     let position = |(term, index)| LogPosition { term, index };
-    let (end, committed) = (Some(position(end)), position(committed));
+    let end = Some(position(end));
+    let committed = position(committed);
     let log = LogState { end, committed, ..LogState::default() };
     Evidence { cluster: CLUSTER, member: MemberId(id), has_begun: true, log, ..<_>::default() }
 }
@@ -40,7 +41,8 @@ fn no_two_logs_are_each_newer_than_the_other_unless_they_have_forked() {
     let is_older =
         |own: &_, other: &_| matches!(compare(own, other), Relation::Behind | Relation::Shorter);
     for (one, other) in logs().flat_map(|one| logs().map(move |other| (one, other))) {
-        let (one, other) = (member(1, one.0, one.1), member(2, other.0, other.1));
+        let one = member(1, one.0, one.1);
+        let other = member(2, other.0, other.1);
         assert!(!(is_older(&one, &other) && is_older(&other, &one)), "{one:?} and {other:?}");
     }
 }

@@ -147,6 +147,7 @@ impl Directories {
 }
 
 fn evidence(record: &Identity) -> Evidence<'_> {
-    let (cluster, member) = (ClusterId(record.cluster), MemberId(record.member));
+    let cluster = ClusterId(record.cluster);
+    let member = MemberId(record.member);
     Evidence { cluster, member, directory: Some(record), ..Evidence::default() }
 }

@@ -1,5 +1,5 @@
-//! The inputs and outputs of [`Lifecycle`](super::Lifecycle). They are exhaustive, so that no shell drops
-//! one.
+//! The inputs and outputs of [`Lifecycle`](super::Lifecycle). They are exhaustive, so that no shell
+//! drops one.
 
 use alloc::boxed::Box;
 use alloc::string::String;

@@ -12,8 +12,8 @@
 //! A shell must guarantee:
 //! - It executes the outputs that follow [`Lifecycle::open`] before the replica's first turn.
 //! - It calls [`Lifecycle::observe`] now and then, and before each input.
-//! - It asks [`Lifecycle::admits`] for each message and snapshot that arrives, and [`Lifecycle::speaks_to`]
-//!   for each that leaves, also for the news of a removal.
+//! - It asks [`Lifecycle::admits`] for each message and snapshot that arrives, and
+//!   [`Lifecycle::speaks_to`] for each that leaves, also for the news of a removal.
 //!
 //! `docs/internals/identity.md` has the rules, and `docs/identity.md` their limits.
 

@@ -38,8 +38,8 @@ pub struct Attempt {
 pub enum Step {
     /// List the backup, and give the result to [`Attempt::check_backup`].
     ListBackup,
-    /// Have the process at this URL call [`Lifecycle::promise_recovery`]. Its refusal ends the attempt,
-    /// and its silence does not.
+    /// Have the process at this URL call [`Lifecycle::promise_recovery`]. Its refusal ends the
+    /// attempt, and its silence does not.
     AskPromise(String),
     /// Stop the member, add the entries of a recovery, and start it again.
     Accept(Revisions),

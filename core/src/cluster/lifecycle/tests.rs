@@ -49,7 +49,8 @@ fn open(member: MemberId, stored: Option<Identity>, seed: u64, is_b_learner: boo
         is_learner: is_learner(&id.get()),
         ..pb::Member::default()
     });
-    let (members, applied) = (members.into(), LogIndex(LAST));
+    let members = members.into();
+    let applied = LogIndex(LAST);
     lifecycle.observe(Arc::new(Facts {
         cluster: CLUSTER,
         member,
@@ -80,7 +81,8 @@ fn messages_count_only_when_their_directory_is_recorded() {
 
 #[test]
 fn only_another_directory_abstains_and_does_so_after_restarts_of_both_sides() {
-    let (mut a, mut b) = (open(A, None, 1, false), open(B, None, 2, false));
+    let mut a = open(A, None, 1, false);
+    let mut b = open(B, None, 2, false);
     a.handle(Time::ZERO, greeting_of(B, &mut b));
     drain(&mut a);
     let stored =
@@ -107,13 +109,15 @@ fn emptied_founder_does_not_found_again() {
             a.handle(Time::ZERO, greeting_of(B, &mut open(B, None, 2, false)));
         }
         drain(&mut a);
-        let (peers, election_timeout) = (vec![peer(A), peer(B)], Duration::from_secs(1));
+        let peers = vec![peer(A), peer(B)];
+        let election_timeout = Duration::from_secs(1);
         let flags = Flags { cluster: CLUSTER, member: B, peers, is_new: true, election_timeout };
         let mut b = Lifecycle::new(Settings::default(), None, 3);
         b.start(Start::new(flags, None, Time::ZERO));
         b.handle_timeout(Time::ZERO);
         let Some(Output::Ask(question)) = b.poll_output() else { panic!("it asks nobody") };
-        let (outcome, identity) = (Ok(Answer::default()), a.identity());
+        let outcome = Ok(Answer::default());
+        let identity = a.identity();
         b.handle(Time::ZERO, Input::Answered { url: question.url, outcome, identity });
         let Some(Output::Decided(Ok(decision))) = b.poll_output() else { panic!("it waits") };
         assert_eq!(decision.is_founder, !is_known);
@@ -141,12 +145,15 @@ fn sole_voter_after(answers: &[Option<(u64, bool)>]) -> Vec<&'static str> {
         outputs.extend(drain(&mut a));
         assert!(!a.speaks_to(B));
         let answer = answer.map(|(applied, is_voter)| {
-            let (client_urls, is_learner) = (peer(B).peer_urls, !is_voter);
+            let client_urls = peer(B).peer_urls;
+            let is_learner = !is_voter;
             let b = MemberRecord { id: B.get(), client_urls, is_learner, ..<_>::default() };
-            let (members, applied) = (vec![b], LogIndex(applied));
+            let members = vec![b];
+            let applied = LogIndex(applied);
             Answer { cluster: CLUSTER, members, applied, ..Answer::default() }
         });
-        let (url, outcome) = (peer(B).peer_urls.concat(), answer.ok_or_else(String::new));
+        let url = peer(B).peer_urls.concat();
+        let outcome = answer.ok_or_else(String::new);
         a.handle(now, Input::Answered { url, outcome, identity: None });
         outputs.extend(drain(&mut a));
     }
@@ -176,7 +183,8 @@ fn sole_voter_gives_way_to_a_learner_that_still_applies_a_longer_log() {
         let mut a = open(A, None, 1, true);
         a.handle_timeout(Time::ZERO);
         drain(&mut a);
-        let (cluster, member) = (CLUSTER.get(), B.get());
+        let cluster = CLUSTER.get();
+        let member = B.get();
         let identity = Some(Identity { cluster, member, committed, ..Identity::default() });
         let outcome = Ok(Answer { cluster: CLUSTER, ..Answer::default() });
         let url = peer(B).peer_urls.concat();

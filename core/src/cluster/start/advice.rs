@@ -37,7 +37,8 @@ impl Difference<'_> {
     }
 
     pub(super) fn why_apart(&self) -> String {
-        let (peer, url) = (self.peer.member, self.url);
+        let peer = self.peer.member;
+        let url = self.url;
         if self.relation != Relation::Foreign {
             return format!(
                 "{}. The learner gets no entries, and keeps its data. Stop it, move its data \
@@ -60,7 +61,8 @@ impl Difference<'_> {
     }
 
     pub(super) fn why_stopped(&self) -> String {
-        let (cluster, url) = (self.own.cluster, self.url);
+        let cluster = self.own.cluster;
+        let url = self.url;
         let (what, choice) = match (self.relation, self.stance) {
             (Relation::Behind | Relation::Forked, _) => {
                 return format!(

@@ -132,8 +132,11 @@ pub struct Start {
 impl Start {
     /// Begins with the flags, and with the log if the disk has one.
     pub fn new(flags: Flags, log: Option<BlankLog>, now: Time) -> Self {
-        let (survey, outputs) = (Survey::default(), VecDeque::new());
-        let (since, round_since, next_at) = (now, now, Some(now));
+        let survey = Survey::default();
+        let outputs = VecDeque::new();
+        let since = now;
+        let round_since = now;
+        let next_at = Some(now);
         Self { flags, log, since, round_since, survey, next_at, has_warned: false, outputs }
     }
 
@@ -160,7 +163,8 @@ impl Start {
     }
 
     fn begin_round(&mut self, now: Time) {
-        (self.next_at, self.round_since) = (None, now);
+        self.next_at = None;
+        self.round_since = now;
         let Flags { cluster, member, is_new, .. } = self.flags;
         // Only a first start that was cut short can still found its cluster.
         let may_found = |log: BlankLog| is_new && (log.cluster, log.member) == (cluster, member);
@@ -192,7 +196,8 @@ impl Start {
                 Ok(Decision { has_served: it.has_served && !log.is_first, ..it })
             }
             (Some(BlankLog { cluster, member, is_first }), _) => {
-                let (peers, has_served) = (Vec::new(), !is_first);
+                let peers = Vec::new();
+                let has_served = !is_first;
                 Ok(Decision { cluster, member, peers, is_founder: false, has_served })
             }
         };

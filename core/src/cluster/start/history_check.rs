@@ -391,7 +391,8 @@ impl HistoryCheck {
     }
 
     fn weigh_answer(&mut self, now: Time, url: &str, expected: MemberId, peer: &Evidence<'_>) {
-        let (own, stance) = (self.evidence(peer.member), self.stance(peer.member));
+        let own = self.evidence(peer.member);
+        let stance = self.stance(peer.member);
         let relation = compare(&own, peer);
         let claim =
             if relation == Relation::Foreign { self.claim(&own, peer) } else { Claim::None };
@@ -475,7 +476,8 @@ impl HistoryCheck {
             return;
         }
         if !self.knows_its_peers() {
-            (self.idle_since, self.first_round_at) = (now, Some(now + VIEW_PAUSE));
+            self.idle_since = now;
+            self.first_round_at = Some(now + VIEW_PAUSE);
             return;
         }
         self.first_round_at = None;

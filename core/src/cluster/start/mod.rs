@@ -109,7 +109,8 @@ impl Answer {
                 Some(other) if other.id == record.id => (asker.get(), &record.peer_urls),
                 _ => (record.id, &record.client_urls),
             };
-            let (client_ur_ls, is_learner) = (client_urls.clone(), record.is_learner);
+            let client_ur_ls = client_urls.clone();
+            let is_learner = record.is_learner;
             Member { id, client_ur_ls, is_learner, ..Member::default() }
         };
         self.members.iter().map(describe).collect()

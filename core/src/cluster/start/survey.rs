@@ -63,7 +63,8 @@ impl Survey {
                 if self.targets.iter().all(|target| target.url != *url) {
                     let peer = listed.iter().find(|peer| peer.peer_urls.contains(url));
                     let name = peer.map(|peer| peer.name.clone());
-                    let (url, outcome) = (url.clone(), None);
+                    let url = url.clone();
+                    let outcome = None;
                     self.targets.push(Target { member, url, name, outcome, is_replacement: false });
                 }
             }

@@ -36,7 +36,8 @@ fn answer(cluster: ClusterId, ids: &[u64], published: &[u64], history: HistoryId
         client_urls: published.contains(&id).then(|| url(id + 100)).into_iter().collect(),
         ..MemberRecord::default()
     };
-    let (members, own_urls) = (ids.iter().map(member).collect(), vec![url(1)]);
+    let members = ids.iter().map(member).collect();
+    let own_urls = vec![url(1)];
     Answer { cluster, members, own_urls, history: Some(history), ..Answer::default() }
 }
 
@@ -65,8 +66,9 @@ fn start(
         is_new,
         election_timeout,
     };
-    let (mut start, mut now, mut outputs) =
-        (Start::new(flags, log, Time::ZERO), Time::ZERO, vec![]);
+    let mut start = Start::new(flags, log, Time::ZERO);
+    let mut now = Time::ZERO;
+    let mut outputs = vec![];
     while let Some(wake) = start.poll_timeout().filter(|_| now.since(Time::ZERO).as_secs() < 60) {
         now = wake.at;
         start.handle_timeout(now);
@@ -85,7 +87,8 @@ fn start(
 }
 
 fn decided(cluster: ClusterId, ids: &[u64], is_founder: bool, has_served: bool) -> StartOutput {
-    let (member, peers) = (MemberId(1), peers(ids));
+    let member = MemberId(1);
+    let peers = peers(ids);
     let unnamed = |peer| Peer { name: String::new(), ..peer };
     let peers = if is_founder { peers } else { peers.into_iter().map(unnamed).collect() };
     StartOutput::Decided(Ok(Decision { cluster, member, peers, is_founder, has_served }))
@@ -93,7 +96,8 @@ fn decided(cluster: ClusterId, ids: &[u64], is_founder: bool, has_served: bool) 
 
 #[test]
 fn member_at_new_urls_founds_without_asking() {
-    let (member, election_timeout) = (MemberId(1), Duration::from_secs(1));
+    let member = MemberId(1);
+    let election_timeout = Duration::from_secs(1);
     let flags =
         Flags { cluster: OURS, member, peers: peers(&[1, 2, 3]), is_new: true, election_timeout };
     let mut start = Start::at_new_urls(flags, Time::ZERO);
@@ -198,7 +202,8 @@ fn member_that_was_not_added_or_was_removed_is_refused() {
 #[test]
 fn member_that_joins_asks_a_busy_peer_again_for_twenty_seconds() {
     let decide = |busy_for: u64| {
-        let (peers, election_timeout) = (peers(&[1, 2]), Duration::from_secs(1));
+        let peers = peers(&[1, 2]);
+        let election_timeout = Duration::from_secs(1);
         let flags =
             Flags { cluster: OURS, member: MemberId(1), peers, is_new: false, election_timeout };
         let mut start = Start::new(flags, None, Time::ZERO);
@@ -235,7 +240,8 @@ fn blank_log_keeps_its_owner() {
 fn running(ids: &[u64], history: HistoryId, applied: u64) -> HistoryCheck {
     let is_initial = applied == ids.len() as u64;
     let initial_index = is_initial.then_some(LogIndex(applied));
-    let (cluster, member) = (OURS, MemberId(1));
+    let cluster = OURS;
+    let member = MemberId(1);
     let own =
         Opened { cluster, member, peers: vec![], may_be_first: is_initial, initial_index, history };
     let member = |&id: &u64| pb::Member { id, peer_ur_ls: vec![url(id)], ..pb::Member::default() };
@@ -252,7 +258,8 @@ fn running(ids: &[u64], history: HistoryId, applied: u64) -> HistoryCheck {
 
 /// All peers greet, and answer one round. Returns the outputs besides questions.
 fn meet(check: &mut HistoryCheck, answers: &[(u64, Answer)]) -> Vec<HistoryOutput> {
-    let (now, mut outputs) = (Time::ZERO + Duration::from_secs(1), vec![]);
+    let now = Time::ZERO + Duration::from_secs(1);
+    let mut outputs = vec![];
     for (id, answer) in answers {
         let greeting = greeting(OURS, *id, answer.history.unwrap_or_default());
         check.handle(now, HistoryInput::Greeted(greeting));

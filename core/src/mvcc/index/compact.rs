@@ -51,7 +51,8 @@ impl Index {
         compacted: i64,
         work_max: usize,
     ) -> (Swept, Vec<Cut>) {
-        let (rows, cuts) = (Vec::new(), Vec::new());
+        let rows = Vec::new();
+        let cuts = Vec::new();
         let work_left = work_max.max(2);
         let mut search = Search { compacted, work_left, rows, cuts, next: None };
         if self.summary.is_worn {

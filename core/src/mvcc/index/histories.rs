@@ -86,7 +86,8 @@ impl Histories {
     }
 
     pub(super) fn check_invariants(&self) {
-        let (chunks, len) = (self.chunks.len(), self.len);
+        let chunks = self.chunks.len();
+        let len = self.len;
         assert_eq!(chunks, len.div_ceil(CHUNK), "{len} histories have the wrong number of chunks");
         for unused in (len..chunks * CHUNK).map(|place| &self[place]) {
             assert_eq!(
@@ -127,7 +128,8 @@ mod tests {
 
     #[test]
     fn histories_match_a_vector_and_clones_are_unaffected() {
-        let (mut histories, mut model) = (Histories::default(), Vec::new());
+        let mut histories = Histories::default();
+        let mut model = Vec::new();
         let mut before = Vec::new();
         for n in 0..600_u16 {
             // A scattered place, the same in each run.

@@ -119,7 +119,8 @@ impl Keys {
 
     /// Adds the opening of the new key at `place`.
     fn note(&mut self, place: usize) {
-        let (first, last) = (self.get(0), self.get(self.len() - 1));
+        let first = self.get(0);
+        let last = self.get(self.len() - 1);
         let is_edge = place == 0 || place == self.len() - 1;
         // A key between two others has their common prefix.
         if is_edge && shared(first, last) != self.shared {
@@ -147,7 +148,8 @@ impl Keys {
     }
 
     pub(super) fn remove(&mut self, place: usize) {
-        let (start, end) = (self.start(place), self.ends[place]);
+        let start = self.start(place);
+        let end = self.ends[place];
         self.bytes.drain(start..end as usize);
         self.ends.remove(place);
         self.openings.remove(place);
@@ -160,7 +162,8 @@ impl Keys {
 
     /// Copies the keys at `places`, without spare room.
     pub(super) fn slice(&self, places: core::ops::Range<usize>) -> Self {
-        let (start, end) = (self.start(places.start), self.start(places.end));
+        let start = self.start(places.start);
+        let end = self.start(places.end);
         let ends = &self.ends[places];
         let mut slice = Self {
             bytes: self.bytes[start..end].to_vec(),

@@ -113,7 +113,8 @@ fn a_thousand_mutations_read_back_at_every_revision() {
 
 #[test]
 fn versions_pushed_together_are_as_if_pushed_one_by_one() {
-    let (mut one_by_one, mut together) = (Index::new(), Index::new());
+    let mut one_by_one = Index::new();
+    let mut together = Index::new();
     for batch in 0..40 {
         let chosen = |below, n| sample_below(below, sample(5, Domain::Shell as u64, batch, n));
         // Few keys and many, near each other and far apart.
@@ -161,7 +162,9 @@ fn sweeping_in_slices_equals_sweeping_at_once_and_shrinks_the_tree() {
     let before = index.clone();
     let mut whole = index.clone();
     let at_once = whole.sweep(b"", 7_000, usize::MAX);
-    let (mut from, mut removed, mut slices) = (Vec::new(), Vec::new(), 0);
+    let mut from = Vec::new();
+    let mut removed = Vec::new();
+    let mut slices = 0;
     loop {
         let swept = index.sweep(&from, 7_000, 100);
         assert!(swept.removed.len() < 100);

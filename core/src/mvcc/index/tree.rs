@@ -96,7 +96,8 @@ pub(super) struct Split {
 /// Shows keys and histories without the nodes, so that equal trees have the same text.
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mut map, mut nodes) = (f.debug_map(), alloc::vec![self]);
+        let mut map = f.debug_map();
+        let mut nodes = alloc::vec![self];
         while let Some(node) = nodes.pop() {
             match node {
                 Self::Branch(it) => nodes.extend(it.children.iter().rev().map(|it| &*it.node)),
@@ -234,7 +235,8 @@ impl Node {
         until: Option<&[u8]>,
         visit: &mut dyn FnMut(&History),
     ) -> usize {
-        let (own, width) = (self.summary(), self.width());
+        let own = self.summary();
+        let width = self.width();
         let covers = summary.live == own.live
             && summary.newest >= own.newest
             && summary.is_worn >= own.is_worn;

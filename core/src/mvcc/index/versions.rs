@@ -31,7 +31,8 @@ fn walk(
     let (start, end) = node.span(bounds);
     match node {
         Node::Leaf(leaf) => (start..end).try_for_each(|place| {
-            let (key, history) = (leaf.keys.get(place), &leaf.histories[place]);
+            let key = leaf.keys.get(place);
+            let history = &leaf.histories[place];
             let from = if bounds.from == Some(key) { first } else { RevisionKey::default() };
             history.visit(from, &mut |version| visit(key, version, version == history.newest()))
         }),

@@ -109,7 +109,8 @@ impl Node {
                 None
             }
             Self::Branch(branch) => (start..=end).find_map(|place| {
-                let (child, from) = (&branch.children[place], from.filter(|_| place == start));
+                let child = &branch.children[place];
+                let from = from.filter(|_| place == start);
                 if from.is_some() || *count < child.summary.live {
                     return child.node.skip(from, count);
                 }
@@ -170,8 +171,9 @@ impl<'a> Live<'a> {
         if places != (0, leaf.histories.len()) {
             return None;
         }
-        let (mut first, mut last, mut newest) =
-            (None, RevisionKey::default(), RevisionKey::default());
+        let mut first = None;
+        let mut last = RevisionKey::default();
+        let mut newest = RevisionKey::default();
         let mut keys = 0;
         for history in leaf.histories.iter() {
             let version = history.newest();

@@ -236,7 +236,8 @@ pub(super) fn check_append(message: &raftpb::Message) -> Result<(), Misbehaviour
     // The crate treats term 0 as "unknown", and lets it match beyond the log's end.
     let mut is_sound =
         (message.index == 0) == (message.log_term == 0) && message.log_term <= message.term;
-    let (mut index, mut term) = (message.index, message.log_term.max(1));
+    let mut index = message.index;
+    let mut term = message.log_term.max(1);
     for entry in &message.entries {
         index += 1;
         is_sound &= entry.index == index && (term..=message.term).contains(&entry.term);
@@ -256,7 +257,8 @@ pub(super) fn skip_committed(append: &mut eraftpb::Message, committed: LogIndex)
         return;
     }
     let mut entries = append.take_entries().into_vec();
-    (append.index, append.log_term) = (entries[count - 1].index, entries[count - 1].term);
+    append.index = entries[count - 1].index;
+    append.log_term = entries[count - 1].term;
     append.set_entries(entries.split_off(count).into());
 }
 

@@ -11,7 +11,8 @@ use crate::time::Time;
 impl Node {
     /// Panics if the crate has work left after a drain, or if a copy of its state differs.
     pub(crate) fn check_invariants(&self, now: Time) {
-        let (raft, log) = (&self.node.raft, self.node.store());
+        let raft = &self.node.raft;
+        let log = self.node.store();
         assert!(raft.msgs.is_empty(), "raft has unsent messages: {:?}", raft.msgs);
         assert!(raft.read_states.is_empty(), "raft has unreported reads: {:?}", raft.read_states);
         assert!(!self.has_unwritten(), "raft has entries or a snapshot for no batch");
@@ -63,7 +64,8 @@ impl Node {
         if self.node.snap().is_some() {
             return;
         }
-        let (start, receivers) = (self.purged().get(), &self.receivers);
+        let start = self.purged().get();
+        let receivers = &self.receivers;
         let needed = receivers.values().copied().min();
         assert!(
             needed.is_none_or(|index| index >= start && self.role().is_leader),

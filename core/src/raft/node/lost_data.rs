@@ -161,7 +161,8 @@ impl Node {
         if message.receiver_has_served
             && self.standing(from, false).check_envelope(from, message).is_ok()
         {
-            (self.recovery.has_served, self.recovery.is_proven) = (true, true);
+            self.recovery.has_served = true;
+            self.recovery.is_proven = true;
         }
     }
 
@@ -178,7 +179,8 @@ impl Node {
         if !is_shown || self.recovery.lost_in >= Some(message.term) {
             return false;
         }
-        (self.recovery.lost_in, self.recovery.has_met_data) = (Some(message.term), true);
+        self.recovery.lost_in = Some(message.term);
+        self.recovery.has_met_data = true;
         true
     }
 
@@ -267,7 +269,8 @@ impl Node {
     ) -> Result<SnapshotRequestResult, Misbehaviour> {
         self.standing(from, false).check_envelope(from, message)?;
         let raft = &self.node.raft;
-        let (boot, term) = (message.blank_boot, raft.term);
+        let boot = message.blank_boot;
+        let term = raft.term;
         let is_leader = raft.state == StateRole::Leader && message.term == term;
         if !is_leader || raft.lead_transferee.is_some() || !self.has_member(from) {
             return Ok(SnapshotRequestResult::Known);
@@ -359,7 +362,8 @@ impl Node {
 
     /// Whether no quorum exists without this member, now and after every change in its log.
     fn is_in_every_quorum(&self) -> bool {
-        let (applied, own) = (self.applied().get(), self.node.raft.id);
+        let applied = self.applied().get();
+        let own = self.node.raft.id;
         self.blank().is_none()
             && !self.has_quorum_without(MemberId(own))
             && !self.node.store().after(applied).any(|entry| may_make_dispensable(entry, own))

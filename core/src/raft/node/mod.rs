@@ -329,7 +329,8 @@ impl Node {
             message.get_msg_type() == MessageType::MsgSnapshot && self.blank().is_some();
         let is_empty =
             message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
-        let (committed, queued) = (self.committed(), self.node.raft.msgs.len());
+        let committed = self.committed();
+        let queued = self.node.raft.msgs.len();
         let stepped = self.call(|node| node.step(message));
         self.spare_acknowledgement(queued, is_empty && self.committed() > committed);
         if fills_blank {

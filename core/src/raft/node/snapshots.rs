@@ -114,7 +114,8 @@ impl Node {
             return None;
         }
         let wanted = self.cut_point(stored, config);
-        let (wanted, window) = (self.needed_after(wanted, config), self.node.store());
+        let wanted = self.needed_after(wanted, config);
+        let window = self.node.store();
         let (index, conf_state) = self.history.known_at(wanted)?;
         if index <= window.start().index {
             return None;
@@ -137,7 +138,8 @@ impl Node {
     /// Returns the index, at most `wanted`, after which receivers of snapshots still need entries.
     fn needed_after(&mut self, wanted: u64, rule: &CutRule) -> u64 {
         self.note_receivers();
-        let (raft, window) = (&self.node.raft, self.node.store());
+        let raft = &self.node.raft;
+        let window = self.node.store();
         let may_hold = raft.state == StateRole::Leader
             && window.bytes() <= rule.bytes_max.saturating_mul(HELD_FACTOR);
         self.receivers.retain(|id, has| {

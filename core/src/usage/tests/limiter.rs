@@ -89,7 +89,8 @@ impl Member {
 
     /// Lets calls arrive at once. Returns after how many milliseconds each is admitted, if it is.
     fn crowd(&mut self, calls: usize, demand: &Demand, timeout: Duration) -> Vec<Option<u128>> {
-        let (start, mut admitted) = (self.now, vec![None; calls]);
+        let start = self.now;
+        let mut admitted = vec![None; calls];
         let mut due: Vec<_> =
             (0..calls).map(|it| (start, it, self.arrive("app", demand, timeout, 0))).collect();
         while let Some(next) = (0..due.len()).min_by_key(|it| (due[*it].0, due[*it].1)) {
@@ -347,7 +348,8 @@ fn only_transactions_that_just_delete_are_exempt() {
 #[test]
 fn watches_and_leases_count_from_before_their_limit_until_they_end() {
     let mut member = Member::default();
-    let (watch, grant) = (watch(0), Demand::of_grant(&<_>::default()));
+    let watch = watch(0);
+    let grant = Demand::of_grant(&<_>::default());
     let [open, granted] = [&watch, &grant].map(|it| member.admit("app", it).unwrap());
     member.facts.lease_ids.set(LeaseId(7), true);
     member.limiter.finish(member.now, granted, Ending::Granted(LeaseId(7)));

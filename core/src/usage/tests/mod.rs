@@ -82,7 +82,8 @@ fn large_values_do_not_hide_frequent_calls_and_the_rest_keeps_its_prefix() {
 
 /// Returns the size of the record.
 fn store(kv: &mut Mvcc, key: &str, bytes: usize) -> u64 {
-    let (put, mut writer) = (put_request(key, bytes), kv.writer());
+    let put = put_request(key, bytes);
+    let mut writer = kv.writer();
     writer.put(&put.key, &put.value, LeaseId(0));
     writer.finish().writes[0].value.as_ref().unwrap().len() as u64
 }
@@ -102,7 +103,8 @@ fn rows_name_the_large_prefixes_with_the_sizes_of_a_scan() {
         let request = PrefixesRequest { prefix: prefix.into(), only_children, ..<_>::default() };
         let mut names = Vec::new();
         for row in prefixes(kv.now(), &request, &[]).unwrap().rows {
-            let (name, sizes) = (String::from_utf8(row.prefix.into()).unwrap(), row.sizes.unwrap());
+            let name = String::from_utf8(row.prefix.into()).unwrap();
+            let sizes = row.sizes.unwrap();
             let scanned: u64 =
                 stored.iter().filter(|it| it.1.starts_with(&name)).map(|it| it.0).sum();
             assert_eq!(sizes.live_bytes + sizes.history_bytes, scanned, "{name}");

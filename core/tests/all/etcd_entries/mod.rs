@@ -5,7 +5,8 @@
 //!         1 1 1 0800...                                 type, term, index and data of an entry
 //! ```
 //!
-//! `io-tokio/program/tests/acceptance/etcd_log_replay/mod.rs` compares all rows, after new random load.
+//! `io-tokio/program/tests/acceptance/etcd_log_replay/mod.rs` compares all rows, after new random
+//! load.
 
 use std::time::Duration;
 
@@ -39,7 +40,8 @@ fn append(cluster: &mut Cluster, entries: impl IntoIterator<Item = Entry>) {
 fn replay(text: &str) -> Cluster {
     let mut cluster = Cluster::new(0, |_| ());
     cluster.start(FOLLOWER, |config| {
-        (config.etcd_members, config.log_is_from_etcd) = (vec![MemberId(1)], true);
+        config.etcd_members = vec![MemberId(1)];
+        config.log_is_from_etcd = true;
     });
     for entry in text.lines().map(entry) {
         assert_eq!(check_known(&entry), Ok(()), "{}", entry.index);
@@ -54,7 +56,8 @@ fn entries_of_etcd_give_the_same_history() {
     for text in [include_str!("1.txt"), include_str!("2.txt"), include_str!("11.txt")] {
         let (expected, entries) = text.split_once('\n').unwrap();
         let hash = replay(entries).member(FOLLOWER).view().kv().hash(0).unwrap();
-        let (compacted, revision) = (hash.compact_revision, hash.hash_revision);
+        let compacted = hash.compact_revision;
+        let revision = hash.hash_revision;
         let found = format!("# hash {} compacted {compacted} revision {revision}", hash.hash);
         assert_eq!(found, expected);
     }
@@ -86,7 +89,8 @@ fn an_entry_that_only_etcd_understands_halts_the_member_before_it() {
     let before = cluster.member(FOLLOWER).disk.store.clone();
     // A request of a kind that no release knows yet: field 1999.
     let data = vec![0xfa, 0x7c, 0x00];
-    let (index, kind) = (last.index.next(), EntryKind::Normal);
+    let index = last.index.next();
+    let kind = EntryKind::Normal;
     append(&mut cluster, [Entry { index, kind, data: data.into(), ..last }]);
     let follower = cluster.member(FOLLOWER);
     let why = &follower.outbox.fault.as_ref().unwrap().what;

@@ -109,7 +109,8 @@ fn member_that_missed_an_etcd_reports_no_digest_from_before_the_return_to_its_ru
     while state.last < 17 {
         state.commit(Bytes::new());
     }
-    let (ver, apply_rules) = ("3.7.0".into(), ApplyRules::Etcd.number());
+    let ver = "3.7.0".into();
+    let apply_rules = ApplyRules::Etcd.number();
     let set = quorate_proto::membershippb::ClusterVersionSetRequest { ver, apply_rules };
     state.commit_request(|it| it.cluster_version_set = Some(set.into()));
     state.wait(Duration::from_secs(1));

@@ -12,7 +12,8 @@ impl Scripted {
 
     /// Returns the paused members and the chosen successors since the last call.
     fn decided(&mut self) -> (Vec<Vec<u64>>, Vec<Option<u64>>) {
-        let (mut paused, mut heirs) = (Vec::new(), Vec::new());
+        let mut paused = Vec::new();
+        let mut heirs = Vec::new();
         for message in std::mem::take(&mut self.told) {
             match message {
                 ToReplica::PauseReplication { to, in_term } => {

@@ -54,7 +54,8 @@ impl Scripted {
     /// An entry attaches a key to lease 7.
     fn attach(&mut self, key: &'static str) {
         let root = self.by("root");
-        let (username, auth_revision) = (root.user.to_string(), root.revision);
+        let username = root.user.to_string();
+        let auth_revision = root.revision;
         let header = Some(pb::RequestHeader { id: 0, username, auth_revision });
         let put = pb::PutRequest { key: key.into(), lease: 7, ..pb::PutRequest::default() };
         self.commit_request(|it| (it.header, it.put) = (header, Some(put)));
@@ -65,7 +66,8 @@ impl Scripted {
 fn told(user: &str, attached: &'static str) -> Result<usize, Refusal> {
     let mut state = with_user();
     state.is_deaf = true;
-    let (token, who) = (Token(1_000), Ok(state.by(user)));
+    let token = Token(1_000);
+    let who = Ok(state.by(user));
     let ask = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
     let request = Request::LeaseTimeToLive(ask);
     state.feed(StateInput::Request { token, who, request });

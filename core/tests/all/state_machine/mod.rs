@@ -310,7 +310,8 @@ fn size_error_takes_precedence_over_no_space() {
     let alarm = pb::AlarmRequest { action: 1, member_id: 1, alarm: pb::AlarmType::Nospace as i32 };
     assert!(matches!(state.ask(Request::Alarm(alarm)), Some(Ok(Response::Alarm(_)))));
     let put = |size| {
-        let (key, value) = (Bytes::from_static(b"k"), Bytes::from(vec![0; size]));
+        let key = Bytes::from_static(b"k");
+        let value = Bytes::from(vec![0; size]);
         Request::Put(pb::PutRequest { key, value, ..Default::default() })
     };
     assert_eq!(state.ask(put(1)), Some(Err(Refusal::NoSpace)));

@@ -32,7 +32,8 @@ const IDLE: Duration = Duration::from_millis(50);
 /// Starts all clients, numbered: workers, watchers, lease clients.
 pub(super) fn start(trial: &Arc<Trial>) {
     let shape = trial.plan.shape;
-    let (workers, watchers) = (shape.workers as usize, shape.watchers as usize);
+    let workers = shape.workers as usize;
+    let watchers = shape.watchers as usize;
     let lease_clients = shape.keepers as usize;
     let rng = |client: usize| Rng::new(trial.plan.seed, Purpose::Choice, client as u64);
     trial.state().owed = vec![Vec::new(); workers];
@@ -80,7 +81,8 @@ impl Caller {
 
     /// Makes a call, and returns its outcome.
     async fn call(&mut self, member: usize, call: CallId, operation: Operation) -> Outcome {
-        let (trial, client) = (self.trial.clone(), self.id());
+        let trial = self.trial.clone();
+        let client = self.id();
         let timeout = Duration::from_secs(*self.rng.pick(&TIMEOUT_S));
         trial.state().open.insert(call, client);
         trial.observer.tell(|| Observation::Called {
@@ -110,7 +112,8 @@ fn with<C, T>(client: &Mutex<C>, act: impl FnOnce(&mut C) -> T) -> T {
 async fn work(mut caller: Caller, worker: Worker) {
     let trial = caller.trial.clone();
     let places = worker.in_flight_max;
-    let (room, worker) = (Arc::new(Semaphore::new(places)), Arc::new(Mutex::new(worker)));
+    let room = Arc::new(Semaphore::new(places));
+    let worker = Arc::new(Mutex::new(worker));
     let own = |planned_call: &&TimedCall| {
         planned_call.worker % trial.plan.shape.workers == caller.client as u64
     };
@@ -123,7 +126,8 @@ async fn work(mut caller: Caller, worker: Worker) {
             retry_last_put(&mut caller, &worker, key).await;
         } else if let (true, Some(planned_call)) = (due, client_calls.pop()) {
             let Ok(place) = room.clone().acquire_owned().await else { return };
-            let (mut caller, worker) = (caller.clone(), worker.clone());
+            let mut caller = caller.clone();
+            let worker = worker.clone();
             caller.rng = Rng::new(caller.rng.bits(), Purpose::Choice, planned_call.at);
             spawn(async move {
                 run_call(&mut caller, &worker, planned_call.client_call).await;
@@ -192,7 +196,8 @@ async fn keep(mut caller: Caller, mut lease_client: LeaseClient, number: usize) 
         let (rest, request) = lease_client.choose(now(), &mut caller.rng);
         let until = now() + rest;
         if let Some(request) = request {
-            let (call, member) = (trial.next_call(), lease_client.node);
+            let call = trial.next_call();
+            let member = lease_client.node;
             let outcome = caller.call(member, call, Operation::Request(request)).await;
             if !lease_client.learn(&outcome) {
                 lease_client.node = caller.next_member(member);
@@ -212,7 +217,8 @@ struct Stream {
 
 impl Stream {
     async fn send(&self, caller: &Caller, request: RequestUnion) -> bool {
-        let (client, stream) = (caller.id(), self.id);
+        let client = caller.id();
+        let stream = self.id;
         let message = pb::WatchRequest { request_union: Some(request) };
         let sent = || Observation::StreamSent { client, stream, message: message.clone() };
         caller.trial.observer.tell(sent);
@@ -232,7 +238,8 @@ async fn watch(mut caller: Caller, watcher: Watching) {
             state.last_stream += 1;
             StreamId(state.last_stream)
         };
-        let (client, member) = (caller.id(), with(&watcher, |watcher| watcher.node));
+        let client = caller.id();
+        let member = with(&watcher, |watcher| watcher.node);
         let member_id = MemberId(member as u64 + 1);
         trial.observer.tell(|| Observation::StreamOpened {
             client,
@@ -296,7 +303,8 @@ async fn take_frame(
 ) -> bool {
     let is_of_no_use = with(watcher, |watcher| watcher.learn(&frame));
     let behind = (frame.compact_revision > 0).then_some(frame.watch_id);
-    let (client, stream_id) = (caller.id(), stream.id);
+    let client = caller.id();
+    let stream_id = stream.id;
     caller.trial.observer.tell(|| Observation::Frame { client, stream: stream_id, frame });
     match behind {
         _ if is_of_no_use => false,

@@ -88,7 +88,8 @@ fn inflict(trial: &Arc<Trial>, fault: Fault) -> bool {
         Fault::Cut { from, to, both, rest } => cut(trial, from, to, both == 1, rest),
         Fault::IsolateLeader { way, rest } => {
             let Some(leader) = trial.cluster.leader() else { return false };
-            let (one, others) = (1 << leader, !(1 << leader));
+            let one = 1 << leader;
+            let others = !(1 << leader);
             let (from, to) = if way == 1 { (others, one) } else { (one, others) };
             cut(trial, from, to, way == 0, rest)
         }
@@ -96,7 +97,8 @@ fn inflict(trial: &Arc<Trial>, fault: Fault) -> bool {
             cut(trial, 1 << number(from), 1 << number(to), false, rest)
         }
         Fault::CutClients { node, way, rest } => {
-            let (crowd, member) = (trial.crowd.id(), trial.cluster.node(number(node)));
+            let crowd = trial.crowd.id();
+            let member = trial.cluster.node(number(node));
             if way != 2 {
                 cut_link(trial, crowd, member, rest);
             }
@@ -182,7 +184,8 @@ fn cut(trial: &Arc<Trial>, from: u64, to: u64, both: bool, rest: u64) -> bool {
     let mut is_any = false;
     for (a, b) in trial.cluster.pairs().filter(|&(a, b)| a != b && has(from, a) && has(to, b)) {
         is_any = true;
-        let (a, b) = (trial.cluster.node(a), trial.cluster.node(b));
+        let a = trial.cluster.node(a);
+        let b = trial.cluster.node(b);
         cut_link(trial, a, b, rest);
         if both {
             cut_link(trial, b, a, rest);

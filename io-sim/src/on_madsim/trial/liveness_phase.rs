@@ -103,8 +103,10 @@ fn heal_member(trial: &Trial, member: usize) {
         let host = &mut *trial.cluster.cluster_members[member].host.lock();
         let was_hung = host.disk.pace.is_hung();
         host.disk.pace.heal();
-        (host.lag, host.planned_crash, host.disk.failing, host.resting) =
-            ((0, 0), None, None, None);
+        host.lag = (0, 0);
+        host.planned_crash = None;
+        host.disk.failing = None;
+        host.resting = None;
         (host.id(), was_hung || !host.is_up())
     };
     trial.observer.tell(|| Observation::Resumed { member: id });

@@ -134,7 +134,8 @@ struct Trial {
 
 async fn conduct(plan: Plan, observer: ObserverHandle, state: Arc<Mutex<TrialState>>) {
     // A plan has no setup, which would choose these settings.
-    let (mut config, shipped) = (config_of(&plan, 0), Config::shipped());
+    let mut config = config_of(&plan, 0);
+    let shipped = Config::shipped();
     config.has_fast_failover = shipped.has_fast_failover;
     config.leader_priority = shipped.leader_priority;
     config.append_delay = shipped.append_delay;

@@ -152,7 +152,8 @@ impl Renewer {
         asking: impl Future<Output = Option<(pb::LeaseKeepAliveResponse, T)>>,
     ) -> Option<T> {
         let id = self.held?.id;
-        let (called, client_log) = (now(), self.caller.run_state.client_log.clone());
+        let called = now();
+        let client_log = self.caller.run_state.client_log.clone();
         let request = Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id });
         let call = client_log.begin(self.caller.id, member, &Operation::Request(request));
         let answered = timeout(ANSWER_MAX, asking).await.ok().flatten();

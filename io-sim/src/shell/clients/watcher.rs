@@ -64,7 +64,8 @@ impl Watcher {
     async fn watch_once(&mut self) {
         let Some((member, channel)) = self.caller.connect().await else { return };
         let (requests, sent) = mpsc::channel(REQUESTS_MAX);
-        let (client_log, client) = (self.caller.run_state.client_log.clone(), self.caller.id);
+        let client_log = self.caller.run_state.client_log.clone();
+        let client = self.caller.id;
         let stream = client_log.open_stream(client, member);
         let create = self.create();
         client_log.sent(client, stream, &create);
@@ -86,7 +87,8 @@ impl Watcher {
         stream: quorate_core::ids::StreamId,
         mut frames: tonic::Streaming<pb::WatchResponse>,
     ) {
-        let (client_log, client) = (self.caller.run_state.client_log.clone(), self.caller.id);
+        let client_log = self.caller.run_state.client_log.clone();
+        let client = self.caller.id;
         while !self.has_seen_all() {
             self.pause().await;
             let Ok(Ok(Some(frame))) = timeout(SILENCE_MAX, frames.message()).await else { return };

@@ -53,7 +53,8 @@ impl<'a, F: Factory> Forks<'a, F> {
     pub(crate) fn new(factory: &'a F, settings: Settings, objects: Objects, now_ms: u64) -> Self {
         // Nothing expires, so each state of these clusters must stay.
         let settings = Settings { retention: Duration::from_secs(86_400), ..settings };
-        let (clusters, fired) = (Vec::new(), Vec::new());
+        let clusters = Vec::new();
+        let fired = Vec::new();
         Self { factory, settings, objects, now_ms, clusters, fired, failure: None }
     }
 
@@ -74,7 +75,8 @@ impl<'a, F: Factory> Forks<'a, F> {
         timeline: u64,
         is_harmed: bool,
     ) -> Option<BucketObservation> {
-        let (mut single, objects) = (self.open(directory, true)?, self.objects.clone());
+        let mut single = self.open(directory, true)?;
+        let objects = self.objects.clone();
         single.released_timeline = Some(timeline);
         let before = single.last;
         // Without other members to remove, it has no entries that its old history lacks.
@@ -89,7 +91,8 @@ impl<'a, F: Factory> Forks<'a, F> {
             [SURVEY_MS, TICK_MS, TICK_MS].into_iter().for_each(|ms| single.pass(&objects, ms));
         }
         self.fired.push("recovered-from-one");
-        let (applied, time_ms) = (single.last.0.get(), self.now_ms);
+        let applied = single.last.0.get();
+        let time_ms = self.now_ms;
         Some(BucketObservation::Recovered { objects, applied, time_ms })
     }
 
@@ -127,7 +130,8 @@ impl<'a, F: Factory> Forks<'a, F> {
         behind: usize,
         has_backup: bool,
     ) -> Result<(), String> {
-        let (is_copy, is_restored) = (way == ForkWay::Copy, way == ForkWay::Restore);
+        let is_copy = way == ForkWay::Copy;
+        let is_restored = way == ForkWay::Restore;
         // A restore takes the last cluster that has written a backup.
         let mut ancestors = std::iter::successors(Some(of), |it| self.clusters[*it].0.parent);
         let of = ancestors.find(|it| !is_restored || self.clusters[*it].0.has_backup).unwrap_or(0);
@@ -156,7 +160,8 @@ impl<'a, F: Factory> Forks<'a, F> {
             ForkWay::Copy => "fork-copy",
             ForkWay::Restore => "fork-restore",
         });
-        let (old_timeline, parent) = (parent.timeline, Some(of));
+        let old_timeline = parent.timeline;
+        let parent = Some(of);
         self.begin(Cluster { parent, is_restored, is_copy, has_backup, ..<_>::default() }, single);
         if is_restored && has_backup { self.check_next_loss(old_timeline) } else { Ok(()) }
     }
@@ -180,7 +185,8 @@ impl<'a, F: Factory> Forks<'a, F> {
     /// Does what `quorate backup restore --timeline` does, for the member of this directory.
     fn restore(&self, old: &Directory, id: u64, wanted: Wanted) -> Result<Content, String> {
         let timeline = Timeline { id, key: self.settings.key };
-        let (id, name) = (old.config.member, old.config.name.clone());
+        let id = old.config.member;
+        let name = old.config.name.clone();
         let founder = Peer { id, name, peer_urls: vec!["http://a".into()] };
         restore_for(&self.objects, timeline, wanted, vec![founder], self.now_ms)
     }

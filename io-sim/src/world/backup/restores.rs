@@ -93,7 +93,8 @@ pub(crate) fn restore_for(
 
 fn read(bucket: &dyn BucketRead, found: &Found, history: History) -> Result<Restored, Fault> {
     let restore = found.route.restore(bucket, history)?;
-    let (mut rows, mut last) = (restore.rows.clone(), Bytes::new());
+    let mut rows = restore.rows.clone();
+    let mut last = Bytes::new();
     for (source, bytes) in bucket.get(restore.sources()).enumerate() {
         for (key, value) in restore.records(source, bytes?)? {
             if std::mem::replace(&mut last, key.clone()) >= key {

@@ -69,7 +69,8 @@ impl<'a, F: Factory> Single<'a, F> {
         now_ms: u64,
     ) -> Option<Self> {
         directory.config.etcd_members = Default::default();
-        let (snapshot, now) = (Arc::new(directory.store.clone()), Time::ZERO);
+        let snapshot = Arc::new(directory.store.clone());
+        let now = Time::ZERO;
         let state = factory.open_state(&directory.config, snapshot, now).ok()?;
         let last = factory.snapshot_metadata(&state);
         let mut this = Self {
@@ -91,10 +92,12 @@ impl<'a, F: Factory> Single<'a, F> {
 
     /// Does what `--force-new-cluster` does. `None` if it is no member.
     pub(crate) fn recover(&mut self, random: u64) -> Option<()> {
-        let (view, id) = (self.view.clone()?, self.directory.config.member);
+        let view = self.view.clone()?;
+        let id = self.directory.config.member;
         self.commit(force_new_cluster(id, &view.facts().members, self.last)?);
         if self.released_timeline.is_none() {
-            let (parent, revision) = (view.facts().timeline, view.kv().revision().get());
+            let parent = view.facts().timeline;
+            let revision = view.kv().revision().get();
             let origin = Origin::branch(Cause::Recovery, parent, revision, self.now_ms, random);
             self.commit(vec![origin.entry(member_in(&view, id)?, self.last)]);
         }
@@ -131,7 +134,8 @@ impl<'a, F: Factory> Single<'a, F> {
     }
 
     fn append(&mut self, data: Bytes) {
-        let (index, term) = (self.last.0.next(), self.last.1);
+        let index = self.last.0.next();
+        let term = self.last.1;
         self.commit(vec![Entry { index, term, data, ..Entry::default() }]);
     }
 
@@ -175,8 +179,10 @@ impl<'a, F: Factory> Single<'a, F> {
 
     /// Lets some time pass, and then runs all jobs that are due.
     pub(crate) fn pass(&mut self, objects: &Objects, ms: u64) {
-        (self.now, self.now_ms) = (self.now + Duration::from_millis(ms), self.now_ms + ms);
-        let (now, now_ms) = (self.now, self.now_ms);
+        self.now = self.now + Duration::from_millis(ms);
+        self.now_ms = self.now_ms + ms;
+        let now = self.now;
+        let now_ms = self.now_ms;
         let (Some(backup), Some(view)) = (&mut self.backup, &self.view) else { return };
         let access = |objects| Access { objects, now_ms, answer: Answer::Honest };
         if self.released_timeline.is_none() {

@@ -70,7 +70,8 @@ impl Times {
         let (_, last_ms) = std::mem::replace(&mut self.last, (now, now_ms));
         let is_skip = self.stretch.is_some() && now_ms > last_ms + STEP_MS_MAX;
         if now_ms < last_ms || is_skip {
-            (self.stretch, self.followed) = (None, Vec::new());
+            self.stretch = None;
+            self.followed = Vec::new();
         }
         let step = entries.map(|index| (now_ms, index));
         let Some((Leadership { timeline, .. }, is_healthy)) = leads else {

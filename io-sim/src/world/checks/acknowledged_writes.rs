@@ -113,7 +113,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         if !self.counts_for_commits(node) {
             return;
         }
-        let (member, committed_in) = (self.nodes[node].id(), self.nodes[node].role.term);
+        let member = self.nodes[node].id();
+        let committed_in = self.nodes[node].role.term;
         // No leader has written those of the first term.
         for Entry { index, term, .. } in entries.iter().filter(|entry| entry.term > Term(1)) {
             let known = self.commits.entries.entry(*index).or_insert((*term, committed_in)).0;
@@ -128,12 +129,15 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(crate) fn shown_by(&self, holder: usize) -> Option<Shown> {
         let machine = &self.nodes[holder];
         let facts = machine.view.as_ref().filter(|_| machine.serves_clients())?.facts();
-        let (run, applied, at) = (machine.host.run, facts.applied, self.now());
+        let run = machine.host.run;
+        let applied = facts.applied;
+        let at = self.now();
         (facts.voters().count() > 1).then_some(Shown { holder, run, applied, at })
     }
 
     pub(crate) fn note_shown(&mut self, node: usize, shown: Option<Shown>) {
-        let (at, machine) = (self.now(), &mut self.nodes[node]);
+        let at = self.now();
+        let machine = &mut self.nodes[node];
         let (Some(shown), Some(view)) = (shown, &machine.view) else { return };
         let earlier = &mut machine.host.ballot.shown;
         let is_news = earlier.iter().all(|it| it.run != shown.run || it.applied < shown.applied);
@@ -143,7 +147,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(crate) fn note_vote(&mut self, node: usize, sent: Sent) {
-        let (now, ballot) = (self.now(), &mut self.nodes[node].host.ballot);
+        let now = self.now();
+        let ballot = &mut self.nodes[node].host.ballot;
         match sent.kind {
             MessageType::MsgPreVote => ballot.stood_at = now,
             MessageType::MsgVoteResp if !sent.reject => ballot.vote = (sent.to, sent.term),
@@ -157,7 +162,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         if !leader.role.is_leader || !self.counts_for_commits(node) {
             return;
         }
-        let (id, term, held) = (leader.id(), leader.role.term, self.commits.last_held(leader));
+        let id = leader.id();
+        let term = leader.role.term;
+        let held = self.commits.last_held(leader);
         let mut lacking = self.commits.entries.range(held.next()..);
         let lacking = lacking.find(|(_, (_, committed_in))| *committed_in < term);
         let Some((&index, _)) = lacking.filter(|_| leader.disk.log.is_idle()) else { return };
@@ -212,7 +219,9 @@ impl<F: Factory, O: Observer> World<F, O> {
                 && self.commits.last_held(machine) > held
         });
         if let Some(holder) = holder.filter(|_| is_known(survivor) && !self.needs_remedy) {
-            let (id, holder, index) = (survivor.id(), self.nodes[holder].id(), held.next());
+            let id = survivor.id();
+            let holder = self.nodes[holder].id();
+            let index = held.next();
             let what = format!(
                 "member {id} is recovered without entry {index}, which member {holder} has"
             );

@@ -152,7 +152,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Whether the present stage lasts.
     pub(crate) fn awaits_calm(&self) -> bool {
-        let (now, config) = (self.now(), self.leader_config());
+        let now = self.now();
+        let config = self.leader_config();
         match self.calm.stage {
             Stage::Waiting => {
                 let since = self.calm.disturbed_at.max(self.etcd.forgotten_at());
@@ -189,7 +190,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Begins the next stage in a cluster that is at rest. Returns false if none is left.
     pub(crate) fn advance_calm(&mut self) -> bool {
-        let (now, mut workers) = (self.now(), self.clients.workers.iter());
+        let now = self.now();
+        let mut workers = self.clients.workers.iter();
         let is_busy = self.has_leases() || workers.any(Worker::has_planned_calls);
         let stage = self.calm.stage;
         match stage {
@@ -208,8 +210,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             Stage::Waiting if self.try_leadership() => {}
             Stage::Waiting if self.is_leader_new(self.calm.role_changed_at) => {}
             Stage::Waiting => {
-                let (quorum, within) =
-                    (&self.quorum(), Duration::from_nanos(self.response_time_max()));
+                let quorum = &self.quorum();
+                let within = Duration::from_nanos(self.response_time_max());
                 self.note(None, || String::from("! calm"));
                 self.tell_shell(&ShellObservation::Calm { quorum, within });
                 if self.move_leadership().is_none() {
@@ -265,18 +267,21 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn pick_voter(&mut self) -> usize {
-        let (voters, client) = (self.working_voters(), self.clients.operator_number());
+        let voters = self.working_voters();
+        let client = self.clients.operator_number();
         *self.clients.rng[client].pick(&voters)
     }
 
     /// Asks for another leader in some runs, if that takes less than an election timeout.
     fn move_leadership(&mut self) -> Option<()> {
-        let (config, client) = (self.leader_config(), self.clients.operator_number());
+        let config = self.leader_config();
+        let client = self.clients.operator_number();
         let is_quick = self.response_time_max() + self.longest(config.heartbeat_interval)
             < self.shortest(config.election_timeout);
         // A priority would move it back.
         (!self.has_priorities()).then_some(())?;
-        let (from, to) = (self.leader()?, self.pick_voter());
+        let from = self.leader()?;
+        let to = self.pick_voter();
         (is_quick && self.clients.rng[client].one_in(2)).then_some(())?;
         let request = pb::MoveLeaderRequest { target_id: self.nodes[to].id().get() };
         self.calm.stage = Stage::Moving;
@@ -292,7 +297,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Makes the call of this number at any voter.
     fn call_calmly(&mut self, number: usize) {
-        let (node, client) = (self.pick_voter(), self.clients.operator_number());
+        let node = self.pick_voter();
+        let client = self.clients.operator_number();
         let call = self.next_call();
         let Some(operation) = self.calm_operation(number, node, call) else {
             self.calm.stage = Stage::Called(self.now());
@@ -306,7 +312,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// One call for each way that a call can take through a cluster.
     fn calm_operation(&mut self, number: usize, node: usize, call: u64) -> Option<Operation> {
         let read = pb::RangeRequest { key: request::key(0), ..pb::RangeRequest::default() };
-        let (id, ttl) = (LEASE, (TIMEOUT / SECOND).cast_signed());
+        let id = LEASE;
+        let ttl = (TIMEOUT / SECOND).cast_signed();
         let compacts_later = self.leader_config().auto_compaction != AutoCompaction::Off
             && self.compaction_time().is_none();
         Some(Operation::Request(match number {

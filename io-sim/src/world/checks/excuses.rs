@@ -123,7 +123,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Notes that machine `at` takes a message of machine `from`.
     pub(crate) fn note_taken(&mut self, at: usize, from: usize, kind: Option<MessageType>) {
-        let (sender, receiver) = (&self.nodes[from], &self.nodes[at]);
+        let sender = &self.nodes[from];
+        let receiver = &self.nodes[at];
         match (sender.host.stray, receiver.host.stray) {
             _ if kind == Some(MessageType::MsgPreVote) => {}
             (Some(Stray::Copy), None) | (None, Some(Stray::Copy)) => self.cross(Limit::Copy),

@@ -256,7 +256,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             // Each member has rows of its own in `meta`.
             let mut tables = Table::OF_ETCD.into_iter().filter(|table| *table != Table::Meta);
             if let Some(table) = tables.find(|table| one.rows_of(*table) != other.rows_of(*table)) {
-                let (one, other) = (pair[0].id(), pair[1].id());
+                let one = pair[0].id();
+                let other = pair[1].id();
                 return Err(format!("members {one} and {other} store different rows in {table:?}"));
             }
         }
@@ -326,13 +327,15 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Checks that members have removed the history that was compacted, up to that revision.
     pub(crate) fn check_compacted(&mut self, revision_max: i64) -> Result<(), String> {
-        let (mut left, mut checked) = (0, Ok(()));
+        let mut left = 0;
+        let mut checked = Ok(());
         for member in self.inside().map(|node| &self.nodes[node]) {
             let compacted = member.view.as_ref().map_or(0, |it| it.kv().compacted().get());
             let compacted = compacted.min(revision_max);
             let records = records_until(&member.disk.store.snapshot(), compacted);
             if let Some((row, _)) = superfluous(compacted, &records) {
-                let (member, revision) = (member.id(), row.at.main);
+                let member = member.id();
+                let revision = row.at.main;
                 left += records.len() as u64;
                 checked = Err(format!(
                     "member {member} still has a record of revision {revision}, which nobody can \

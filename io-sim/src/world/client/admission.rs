@@ -125,17 +125,20 @@ impl<F: Factory, O: Observer> World<F, O> {
         let admitted = Decision::Admit { reported: None };
         let Some(view) = self.nodes[node].view.clone() else { return admitted };
         let Some(own) = self.admissions_of(node) else { return admitted };
-        let (facts, clock) = (view.facts(), own.clock);
+        let facts = view.facts();
+        let clock = own.clock;
         // A server may sweep at any time. With this one, the limiter sees the same versions of the
         // limits as the oracles do.
         if own.swept_at + SWEEP_INTERVAL <= clock || own.swept_version != facts.limits().version() {
-            (own.swept_at, own.swept_version) = (clock, facts.limits().version());
+            own.swept_at = clock;
+            own.swept_version = facts.limits().version();
             own.limiter.sweep(facts);
         }
         let Visit { number, client, ref user, timeout, ref demand, ref mut ticket } = *visit;
         let admit = |ticket| own.limiter.admit(clock, facts, ticket, demand);
         let decision = ticket.as_mut().map_or(admitted, admit);
-        let (mut refused_by, mut waits_for) = (None, None);
+        let mut refused_by = None;
+        let mut waits_for = None;
         match &decision {
             Decision::Admit { reported: None } => {}
             Decision::Admit { .. } => self.count_fired("reported-by-limit"),
@@ -225,7 +228,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn decide_on_call(&mut self, node: usize, call: CallId, mut visit: Visit, asked: &Operation) {
-        let (decision, client) = (self.decide(node, &mut visit, Asked::Call(asked)), visit.client);
+        let decision = self.decide(node, &mut visit, Asked::Call(asked));
+        let client = visit.client;
         self.clients.admissions.entry(node).or_default().calls.insert(call, visit);
         match decision {
             Decision::Admit { .. } => self.serve(client, node, ToMember::Call(call, asked.clone())),
@@ -273,7 +277,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         {
             let mut who = self.identify_watcher(client, node);
             if let Some(RequestUnion::CreateRequest(create)) = &message.request_union {
-                let (user, asked) = (who.clone().unwrap_or_default().user, Asked::Watch(create));
+                let user = who.clone().unwrap_or_default().user;
+                let asked = Asked::Watch(create);
                 let begin = || self.begin_visit(client, node, user.to_string(), None, asked);
                 let mut visit = waiting.take().or_else(begin);
                 let decision = visit.as_mut().map(|visit| self.decide(node, visit, asked));
@@ -352,7 +357,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn charge(&mut self, node: usize, visit: &mut Visit, bytes: u64) {
-        let (member, number) = (self.nodes[node].id(), visit.number);
+        let member = self.nodes[node].id();
+        let number = visit.number;
         let ticket = visit.ticket.as_mut().filter(|_| bytes > 0);
         let Some((own, ticket)) = self.admissions_of(node).zip(ticket) else { return };
         let clock = own.clock;
@@ -362,7 +368,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// A watch that was open has no outcome.
     fn finish_visit(&mut self, node: usize, visit: Visit, outcome: Option<&Outcome>) {
-        let (member, number) = (self.nodes[node].id(), visit.number);
+        let member = self.nodes[node].id();
+        let number = visit.number;
         let Some(own) = self.admissions_of(node) else { return };
         let granted = match outcome {
             Some(Outcome::Response(Response::LeaseGrant(grant))) => Some(grant.id),

@@ -20,7 +20,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         operation: Operation,
     ) {
         let timeout = *self.clients.rng[client].pick(&[SECOND, 3 * SECOND, 8 * SECOND]);
-        let (first, gives_up_at) = (CallId(self.clients.last_call), self.now() + timeout);
+        let first = CallId(self.clients.last_call);
+        let gives_up_at = self.now() + timeout;
         let attempts = Attempts { first, count: 1, gives_up_at, connection: 0 };
         self.attempt(client, node, purpose, operation, attempts);
     }

@@ -37,7 +37,8 @@ impl Known<'_> {
     /// A transaction with up to `width` operations in a branch, and `depth` nested levels.
     pub(super) fn compose(&self, dice: u64, width: u64, depth: u64) -> pb::TxnRequest {
         let mut rng = Rng::new(dice, Purpose::Client, PLACE);
-        let (puts, only_deletes) = (BTreeSet::new(), rng.one_in(8));
+        let puts = BTreeSet::new();
+        let only_deletes = rng.one_in(8);
         Composer { known: self, rng, width, left: OPS_MAX, puts, only_deletes }.txn(depth)
     }
 }
@@ -46,7 +47,8 @@ impl Composer<'_> {
     fn txn(&mut self, depth: u64) -> pb::TxnRequest {
         let compares = self.rng.below(4);
         let compare = (0..compares).map(|_| {
-            let (guard, key) = (*self.rng.pick(Guard::ALL), self.rng.below(KEYS));
+            let guard = *self.rng.pick(Guard::ALL);
+            let key = self.rng.below(KEYS);
             self.known.guard(guard, key)
         });
         let compare = compare.collect();

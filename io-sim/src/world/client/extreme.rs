@@ -57,7 +57,8 @@ impl Known<'_> {
                 let mut put = self.put(rng.below(KEYS), NO_LEASE, *rng.pick(&[0, PREV_KV]));
                 put.lease = id;
                 if rng.one_in(2) {
-                    (put.key, put.lease) = (unusual_key(&mut rng), 0);
+                    put.key = unusual_key(&mut rng);
+                    put.lease = 0;
                 }
                 Core::Put(put)
             }
@@ -67,7 +68,8 @@ impl Known<'_> {
             9 => Core::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id }),
             10 => Core::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id, keys: true }),
             _ => {
-                let (revision, physical) = (number(&mut rng, self.revision), rng.one_in(2));
+                let revision = number(&mut rng, self.revision);
+                let physical = rng.one_in(2);
                 Core::Compact(pb::CompactionRequest { revision, physical })
             }
         };

@@ -205,8 +205,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// A lease client does what is due for its lock or election.
     pub(super) fn go_on_locking(&mut self, client: usize, number: usize) {
-        let (lease_client, rng) =
-            (&mut self.clients.lease_clients[number], &mut self.clients.rng[client]);
+        let lease_client = &mut self.clients.lease_clients[number];
+        let rng = &mut self.clients.rng[client];
         let Some(locker) = &mut lease_client.locker else { return };
         if let Some(run) = &mut locker.run {
             let leaves = rng.below(6) == 0;
@@ -232,8 +232,13 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Some(((handle, step), observes)) = locker.choose(lease, value.clone(), rng) else {
             return;
         };
-        let (observer, request, entered, stream) = (observes.then_some(call), None, None, None);
-        let (revision, is_resting, is_gone) = (0, false, false);
+        let observer = observes.then_some(call);
+        let request = None;
+        let entered = None;
+        let stream = None;
+        let revision = 0;
+        let is_resting = false;
+        let is_gone = false;
         locker.run = Some(Run {
             handle,
             observer,
@@ -325,7 +330,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let awaited = (create.key.clone(), create.start_revision);
         let stream = self.open_stream_at(client, node, RequestUnion::CreateRequest(create));
         if let Some(run) = self.locker(client).and_then(|locker| locker.run.as_mut()) {
-            (run.stream, run.awaited) = (Some(stream), awaited);
+            run.stream = Some(stream);
+            run.awaited = awaited;
         }
     }
 
@@ -347,7 +353,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         else {
             return;
         };
-        let (id, observer) = (ClientId(client as u32), run.observer);
+        let id = ClientId(client as u32);
+        let observer = run.observer;
         match done.or(run.entered.take().map(Done::Left)) {
             Some(Done::Locked(LockResponse { key, header })) => {
                 *lock = Some(key.clone());
@@ -356,7 +363,8 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.tell(&Observation::Locked { client: id, key, revision });
             }
             Some(Done::Leads(own)) => {
-                let (key, created) = (own.key.clone(), own.rev);
+                let key = own.key.clone();
+                let created = own.rev;
                 let value = (!doubtful.contains(&key)).then(|| run.value.clone());
                 let leadership =
                     Leader { key, created, value, revisions: [run.revision; 2], observer };
@@ -365,9 +373,11 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.tell_shell(&ShellObservation::Led(&leadership));
             }
             Some(Done::Found(LeaderResponse { header, kv })) => {
-                let (kv, header) = (kv.unwrap_or_default(), header.unwrap_or_default());
+                let kv = kv.unwrap_or_default();
+                let header = header.unwrap_or_default();
                 let first = if observer.is_some() { kv.mod_revision } else { header.revision };
-                let (created, revisions) = (kv.create_revision, [first, header.revision]);
+                let created = kv.create_revision;
+                let revisions = [first, header.revision];
                 let leadership =
                     Leader { key: kv.key, created, value: Some(kv.value), revisions, observer };
                 self.tell_shell(&ShellObservation::Led(&leadership));

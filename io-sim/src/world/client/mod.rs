@@ -180,8 +180,11 @@ pub(crate) struct Clients {
 
 impl Clients {
     pub(crate) fn new(plan: &Plan, setup: &[Setup]) -> Self {
-        let (seed, shape, fault_profile) = (plan.seed, &plan.shape, &plan.fault_profile);
-        let (workers, watchers) = (shape.workers as usize, shape.watchers as usize);
+        let seed = plan.seed;
+        let shape = &plan.shape;
+        let fault_profile = &plan.fault_profile;
+        let workers = shape.workers as usize;
+        let watchers = shape.watchers as usize;
         let lease_clients = shape.keepers as usize;
         let total = workers + watchers + lease_clients + 1;
         let has_auth_admin = shape.users > 0;
@@ -305,7 +308,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Some(open) = self.clients.streams.get(&stream).filter(|open| !open.is_broken) else {
             return;
         };
-        let (client, node, before) = (open.client, open.node, open.up);
+        let client = open.client;
+        let node = open.node;
+        let before = open.up;
         let sent = self.send_up(client, node, message);
         if let Some(open) = self.clients.streams.get_mut(&stream) {
             open.up = sent;
@@ -323,7 +328,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         over: u32,
         message: ToMember,
     ) {
-        let (a, b) = (Place::Client(client), Place::Member(node));
+        let a = Place::Client(client);
+        let b = Place::Member(node);
         if !self.network.arrive(a, b, over) {
             match message {
                 ToMember::Open(stream, _) | ToMember::Watch(stream, _) => self.break_stream(stream),
@@ -451,7 +457,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Sends a frame. A lost frame ends the stream, because the order must hold.
     pub(crate) fn pass_on(&mut self, node: usize, stream: StreamId, message: ToClient) {
         let Some(open) = self.clients.streams.get(&stream) else { return };
-        let (client, is_broken) = (open.client, open.is_broken);
+        let client = open.client;
+        let is_broken = open.is_broken;
         self.owe_credit(node, client, stream);
         if is_broken {
             return;
@@ -487,7 +494,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         if std::mem::replace(&mut open.is_broken, true) {
             return;
         }
-        let (node, client) = (open.node, open.client);
+        let node = open.node;
+        let client = open.client;
         let rest = self.clients.rng[client].between(1, 500) * MILLISECOND;
         let event = Event::Down(node, client, u32::MAX, ToClient::Broken(stream));
         self.queue.push(self.now() + rest, Class::Network, event);
@@ -532,7 +540,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(crate) fn arrive_down(&mut self, node: usize, client: usize, over: u32, down: ToClient) {
-        let (a, b) = (Place::Member(node), Place::Client(client));
+        let a = Place::Member(node);
+        let b = Place::Client(client);
         let is_here = over == u32::MAX || self.network.arrive(a, b, over);
         match down {
             ToClient::Answer(call, outcome) if is_here => self.conclude(call, outcome),

@@ -126,7 +126,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             ToMember::Open(stream, _) if is_admitted => {
                 self.clients.streams.get_mut(&stream)?.admitted = Some(attempt);
-                let (member, library) = (self.nodes[node].id(), attempt.library);
+                let member = self.nodes[node].id();
+                let library = attempt.library;
                 let resumes = library.repeats() && kind == Kind::Watch;
                 self.tell_shell(&ShellObservation::WatchesAdmitted { member, stream, resumes });
                 Some(message)
@@ -249,7 +250,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// After a turn, a member decides on the calls that it holds or has admitted.
     pub(crate) fn review_clients(&mut self, node: usize) {
         let Some(screen) = self.clients.screens.get(&node) else { return };
-        let (is_unfit, clock) = (screen.is_unfit(), self.nodes[node].clock.local(self.now()));
+        let is_unfit = screen.is_unfit();
+        let clock = self.nodes[node].clock.local(self.now());
         if !screen.held.is_empty() {
             self.end_holds(node, clock, is_unfit);
         }
@@ -291,7 +293,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             };
             at == node && admitted.take_if(ends).is_some()
         };
-        let (calls, streams) = (clients.calls.iter_mut(), clients.streams.iter_mut());
+        let calls = clients.calls.iter_mut();
+        let streams = clients.streams.iter_mut();
         let calls: Vec<_> =
             calls.filter_map(|(id, it)| ends(it.node, &mut it.admitted).then_some(*id)).collect();
         let streams: Vec<_> =
@@ -302,7 +305,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         for stream in streams {
             let library = Habits::of(self.clients.streams[&stream].client, &self.setup).library;
-            let (member, repeats) = (self.nodes[node].id(), library.repeats());
+            let member = self.nodes[node].id();
+            let repeats = library.repeats();
             self.tell_shell(&ShellObservation::WatchesSentAway { member, stream, repeats });
             self.give_state(node, StateInput::StreamSentAway { stream });
         }

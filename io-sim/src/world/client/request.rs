@@ -87,7 +87,8 @@ impl Known<'_> {
                 Request::LeaseRevoke(pb::LeaseRevokeRequest { id: self.lease_of(lease)? })
             }
             ClientCall::TimeToLive { lease, keys } => {
-                let (id, keys) = (self.lease_of(lease)?, keys == 1);
+                let id = self.lease_of(lease)?;
+                let keys = keys == 1;
                 Request::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id, keys })
             }
             ClientCall::Leases {} => Request::LeaseLeases(pb::LeaseLeasesRequest {}),
@@ -102,11 +103,13 @@ impl Known<'_> {
             }
             ClientCall::Extreme { dice } => return Some(self.extreme(dice)),
             ClientCall::Alarm { action, member: member_id, kind } => {
-                let (action, alarm) = (action as i32, kind as i32);
+                let action = action as i32;
+                let alarm = kind as i32;
                 Request::Alarm(pb::AlarmRequest { action, member_id, alarm })
             }
             ClientCall::Downgrade { action, minor } => {
-                let (action, version) = (action as i32, format!("3.{minor}"));
+                let action = action as i32;
+                let version = format!("3.{minor}");
                 Request::Downgrade(pb::DowngradeRequest { action, version })
             }
         };
@@ -136,7 +139,8 @@ impl Known<'_> {
     pub(super) fn put(&self, number: u64, lease: u64, flags: u64) -> pb::PutRequest {
         let [ignore_value, ignore_lease, careless] =
             [KEEP_VALUE, KEEP_LEASE, SEND_IGNORED].map(|bit| flags & bit > 0);
-        let (mut value, mut lease) = (format!("v{}", self.call), self.lease_of(lease).unwrap_or(0));
+        let mut value = format!("v{}", self.call);
+        let mut lease = self.lease_of(lease).unwrap_or(0);
         if ignore_value && !careless {
             value.clear();
         }
@@ -161,7 +165,8 @@ impl Known<'_> {
     }
 
     pub(super) fn read(&self, number: u64, span: u64) -> pb::RangeRequest {
-        let (key, range_end) = (key(number), end(number, span));
+        let key = key(number);
+        let range_end = end(number, span);
         pb::RangeRequest { key, range_end, ..pb::RangeRequest::default() }
     }
 
@@ -229,7 +234,8 @@ impl Known<'_> {
     fn nested(&self, number: u64, seen: u64, is_deep: bool) -> pb::TxnRequest {
         let read = op(request_op::Request::RequestRange(self.read(number, 3)));
         let inner = is_deep.then(|| {
-            let (success, failure) = (vec![read.clone()], vec![read.clone(), read.clone()]);
+            let success = vec![read.clone()];
+            let failure = vec![read.clone(), read.clone()];
             let txn =
                 pb::TxnRequest { compare: vec![self.guard(Guard::Exists, seen)], success, failure };
             op(request_op::Request::RequestTxn(txn))

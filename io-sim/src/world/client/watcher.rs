@@ -216,7 +216,9 @@ impl Watcher {
 
     /// Its stream ended: it continues at the next member.
     pub(crate) fn end(&mut self, next: usize) {
-        (self.stream, self.main, self.waits) = (None, None, 0);
+        self.stream = None;
+        self.main = None;
+        self.waits = 0;
         self.unconfirmed.clear();
         self.sides.clear();
         self.node = next;
@@ -296,7 +298,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.queue.push(self.now() + rest, Class::Client, Event::Wake(client));
         let watcher = &mut self.clients.watchers[number];
         let Some(stream) = watcher.stream else { return self.open_stream(client, number) };
-        let (rng, keys) = (&mut self.clients.rng[client], self.plan.shape.keys);
+        let rng = &mut self.clients.rng[client];
+        let keys = self.plan.shape.keys;
         match watcher.next_step(rng, keys, self.phase != Phase::Faults) {
             NextStep::Leave => self.leave(client, stream),
             NextStep::Send(requests) => {
@@ -306,8 +309,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             NextStep::Replace(cancel) => {
                 self.send_on_stream(client, stream, cancel);
-                let (watcher, rng) =
-                    (&mut self.clients.watchers[number], &mut self.clients.rng[client]);
+                let watcher = &mut self.clients.watchers[number];
+                let rng = &mut self.clients.rng[client];
                 if let Some(request) = watcher.watch_aside(rng, keys) {
                     self.send_on_stream(client, stream, request);
                 }
@@ -327,7 +330,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     fn open_stream(&mut self, client: usize, number: usize) {
         let watcher = &mut self.clients.watchers[number];
-        let (node, request) = (watcher.node, watcher.begin());
+        let node = watcher.node;
+        let request = watcher.begin();
         self.clients.watchers[number].stream = Some(self.open_stream_at(client, node, request));
     }
 
@@ -346,7 +350,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let (up, down, is_broken, admitted) = Default::default();
         let open = Stream { client, node, up, down, is_broken, admitted };
         self.clients.streams.insert(stream, open);
-        let (member, client_id) = (self.nodes[node].id(), ClientId(client as u32));
+        let member = self.nodes[node].id();
+        let client_id = ClientId(client as u32);
         self.tell(&Observation::StreamOpened { client: client_id, stream, member, user });
         self.send_up_stream(stream, ToMember::Open(stream, frame_bytes_max));
         self.send_on_stream(client, stream, first);

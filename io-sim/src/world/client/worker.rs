@@ -163,7 +163,8 @@ impl LeaseClient {
         }
         let request = if self.lease == 0 {
             self.granted += 1;
-            let (ttl, id) = (self.ttl, self.granted);
+            let ttl = self.ttl;
+            let id = self.granted;
             Request::LeaseGrant(pb::LeaseGrantRequest { ttl, id })
         } else {
             Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: self.lease })
@@ -279,7 +280,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let call = self.next_call();
         let worker = &mut self.clients.workers[client];
         worker.is_logging_in = true;
-        let (name, simple_token) = (user_name(worker.user), format!("t{call}"));
+        let name = user_name(worker.user);
+        let simple_token = format!("t{call}");
         let ask = pb::InternalAuthenticateRequest { name, simple_token, ..<_>::default() };
         let request = pb::InternalRaftRequest { authenticate: Some(ask.into()), ..<_>::default() };
         let node = worker.node;

@@ -437,7 +437,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             None => *boot == 0 && self.setup.contains(&Setup::StandsFirst { node: node as u64 }),
         };
         let opened = self.nodes[node].open(&self.factory, &self.setup, now);
-        let (member, boot) = (self.nodes[node].id(), self.nodes[node].boot);
+        let member = self.nodes[node].id();
+        let boot = self.nodes[node].boot;
         let claimed = self.nodes[node].config.member;
         self.note(Some(node), || format!("= start as {claimed}"));
         self.note_clock(node);

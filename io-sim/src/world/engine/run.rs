@@ -141,7 +141,8 @@ impl Schedule {
             let (factory, observer) = make();
             self.clone().run(factory, observer, wanted.clone()).recording
         };
-        let (first, second) = (again(), again());
+        let first = again();
+        let second = again();
         let versions = match first.first_difference(&second) {
             Some((a, b)) => [a, b].map(|step| {
                 let lines = step.map(|step| step.lines.as_slice()).unwrap_or_default();

@@ -181,11 +181,13 @@ mod tests {
 
     #[test]
     fn the_first_step_that_differs_is_found_in_two_passes() {
-        let (a, b) = (trace(None, 0..0), trace(Some(3_333), 0..0));
+        let a = trace(None, 0..0);
+        let b = trace(Some(3_333), 0..0);
         assert_eq!(a.divergence(&a), None);
         let stretch = a.divergence(&b).unwrap();
         assert_eq!(stretch, 3_072..4_096);
-        let (a, b) = (trace(None, stretch.clone()), trace(Some(3_333), stretch));
+        let a = trace(None, stretch.clone());
+        let b = trace(Some(3_333), stretch);
         let (a, b) = a.first_difference(&b).unwrap();
         assert_eq!((a.unwrap().number, b.unwrap().number), (3_333, 3_333));
         assert_eq!(a.unwrap().lines[0].text, "step 3333");

@@ -94,7 +94,8 @@ impl<F: Factory, O: Observer> World<F, O> {
                 AimedFault::Cut => drop(self.cut(1 << node, !(1 << node), true, rest)),
                 AimedFault::CutAndCrash => {
                     self.cut(1 << node, !(1 << node), true, rest);
-                    let (outputs, rest) = (self.aim_rng.below(16), rest / 2);
+                    let outputs = self.aim_rng.below(16);
+                    let rest = rest / 2;
                     self.nodes[node].planned_crash = Some(PlannedCrash { outputs, rest });
                 }
                 AimedFault::StallStore => {

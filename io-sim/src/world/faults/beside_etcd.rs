@@ -68,7 +68,9 @@ pub(crate) struct Etcd {
 
 impl Etcd {
     pub(crate) fn new(plan: &Plan, setup: &[Setup]) -> Self {
-        let (seed, machines, healing) = (plan.seed, plan.machines(), plan.healing());
+        let seed = plan.seed;
+        let machines = plan.machines();
+        let healing = plan.healing();
         let mut this =
             Self { seed, machines, healing, next_cut_at: FIRST_CUT_AT, ..Self::default() };
         let first_id = id_base(setup) + 1;
@@ -164,7 +166,8 @@ impl Etcd {
         let rules = nodes[leader].view.as_ref().map(|view| view.facts().apply_rules);
         match (self.joins, self.has_joined, rules) {
             (Some((at, _)), false, Some(ApplyRules::NEWEST)) if at <= now && has_faults => {
-                (self.has_joined, self.gone_at) = (true, u64::MAX);
+                self.has_joined = true;
+                self.gone_at = u64::MAX;
                 actions.push(Action::Count("etcd-joined"));
                 actions.extend((0..).zip(&**nodes).flat_map(|(node, it)| self.news(now, node, it)));
             }
@@ -174,8 +177,9 @@ impl Etcd {
             }
             (_, _, Some(ApplyRules::Etcd)) if now < self.gone_at && has_faults => {
                 let id = RequestId((ETCD.get() << 48) + now / SECOND);
-                let (data, kind, in_term) =
-                    (entry_of_etcd(id), EntryKind::Normal, nodes[leader].role.term);
+                let data = entry_of_etcd(id);
+                let kind = EntryKind::Normal;
+                let in_term = nodes[leader].role.term;
                 let propose = ToReplica::Propose { id, data, kind, in_term, may_forward: false };
                 actions.push(Action::ToReplica(leader, ReplicaInput::FromState(propose)));
             }
@@ -191,7 +195,8 @@ impl Etcd {
         if self.is_founded || !(1..now + SECOND).contains(&self.gone_at.min(self.latest_end())) {
             return Vec::new();
         }
-        (self.gone_at, self.kept_until) = (now + SECOND, now + SECOND);
+        self.gone_at = now + SECOND;
+        self.kept_until = now + SECOND;
         let ends_stand_in = (now..now + SECOND).contains(&self.healing);
         let news = |node| Action::Schedule(self.healing, Class::Machine, Event::EtcdNews(node));
         (0..self.machines).filter(|_| ends_stand_in).map(news).chain(self.schedule_end()).collect()
@@ -219,7 +224,8 @@ impl Etcd {
         let mut actions = vec![Action::TellShell(ShellObservation::EtcdRenews { term: sent.term })];
         let is_answered = sent.commit.get() > 0;
         if let Some(rest) = self.cut_for.filter(|_| self.awaits_cut && is_answered) {
-            (self.awaits_cut, self.next_cut_at) = (false, now + CUT_INTERVAL);
+            self.awaits_cut = false;
+            self.next_cut_at = now + CUT_INTERVAL;
             actions.push(Action::Count("etcd-cut-off"));
             actions.push(Action::CutOff(node, rest.min(self.healing - now)));
         }

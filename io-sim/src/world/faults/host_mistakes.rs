@@ -76,7 +76,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             text
         });
         self.count_fired(setup.word());
-        let (now, count) = (self.now(), self.nodes.len());
+        let now = self.now();
+        let count = self.nodes.len();
         let number = |node: u64| node as usize % count;
         match setup {
             Setup::Stop { node, rest, .. } => self.stop_orderly(number(node), rest),
@@ -118,7 +119,8 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.schedule_sequel(node, self.now() + HANDOVER_POLL, Sequel::Stop(by, rest));
             }
             Sequel::Stop(_, rest) => {
-                let (by, boot) = (self.now() + UPLOADS_MAX, self.nodes[node].boot);
+                let by = self.now() + UPLOADS_MAX;
+                let boot = self.nodes[node].boot;
                 self.finish_uploads(node, by, rest, boot);
             }
             Sequel::LoseOthers(survivors, rest) => {
@@ -257,9 +259,11 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
         }
         let member = &mut self.nodes[node];
-        (member.config.cluster, member.config.member) = (cluster, id);
+        member.config.cluster = cluster;
+        member.config.member = id;
         member.fill_disk(log, store);
-        (member.host.files, member.host.stray) = (files, stray);
+        member.host.files = files;
+        member.host.stray = stray;
         self.note(Some(node), || String::from("= old copy put back"));
         self.count_fired(if fork.is_some() { "old-sole-voter" } else { "old-copy" });
     }

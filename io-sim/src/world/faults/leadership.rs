@@ -28,7 +28,8 @@ pub(crate) struct LeadershipTrials {
 impl<F: Factory, O: Observer> World<F, O> {
     /// Tells a member, one round trip later, that another one refuses its connection.
     fn refuse(&mut self, node: usize, by: usize) {
-        let (from, to) = (Place::Member(node), Place::Member(by));
+        let from = Place::Member(node);
+        let to = Place::Member(by);
         if node != by && self.nodes[node].is_up() && !self.network.is_cut(self.now(), from, to) {
             let input = ReplicaInput::ConnectionRefused { by: self.nodes[by].id() };
             self.learn(node, 2 * self.network.latency(from, to), input);
@@ -69,7 +70,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn await_preferred(&mut self, leader: usize) -> bool {
-        let (now, config) = (self.now(), &self.nodes[leader].config);
+        let now = self.now();
+        let config = &self.nodes[leader].config;
         let is_higher =
             |it: &usize| self.nodes[*it].config.leader_priority > config.leader_priority;
         let Some(preferred) = self.working_voters().into_iter().find(is_higher) else {
@@ -77,7 +79,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         };
         let deadline = 3 * now + self.longest(PREFERRED_ELECTIONS_MAX * config.election_timeout);
         if now > *self.calm.trials.preferred_by.get_or_insert(deadline) {
-            let (leader, preferred) = (self.nodes[leader].id(), self.nodes[preferred].id());
+            let leader = self.nodes[leader].id();
+            let preferred = self.nodes[preferred].id();
             let what = format!("member {leader} keeps leading, although {preferred} is preferred");
             self.object(Verdict::Liveness, "failover", what);
         }

@@ -98,7 +98,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Empties the disk of a machine that is down.
     pub(crate) fn lose_disk(&mut self, node: usize) {
-        let (member, upto) = (self.nodes[node].id(), self.nodes[node].disk.log.last());
+        let member = self.nodes[node].id();
+        let upto = self.nodes[node].disk.log.last();
         self.note_loss(node, upto.max(LogIndex(1)), Lost::Disk { is_told: false });
         self.nodes[node].replace_disk();
         self.nodes[node].config.cluster = self.cluster;
@@ -213,7 +214,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             return;
         }
         self.crash(node, 100 * MILLISECOND, Stop::Crash);
-        let (table, key) = (Table::Meta, bytes::Bytes::from_static(b"quorate.digest"));
+        let table = Table::Meta;
+        let key = bytes::Bytes::from_static(b"quorate.digest");
         let store = &mut self.nodes[node].disk.store;
         let Ok(Some(digest)) = store.durable().get(table, &key) else { return };
         let value = Some(digest.iter().map(|byte| !byte).collect());

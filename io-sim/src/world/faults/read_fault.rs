@@ -44,7 +44,8 @@ impl ReadFault {
     /// Puts the fault into the snapshot of a stored batch.
     pub(crate) fn wrap(self: &Arc<Self>, input: &mut StateInput) {
         if let StateInput::Stored { snapshot, .. } = input {
-            let (rows, fault) = (Arc::clone(snapshot), Arc::clone(self));
+            let rows = Arc::clone(snapshot);
+            let fault = Arc::clone(self);
             *snapshot = Arc::new(FaultySnapshot { rows, fault });
         }
     }

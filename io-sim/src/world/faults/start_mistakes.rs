@@ -56,7 +56,8 @@ pub(crate) fn log_of_restore(metadata: SnapshotMetadata) -> LogContents {
 impl<F: Factory, O: Observer> World<F, O> {
     /// Changes the flags of a member that gets an empty disk.
     pub(crate) fn choose_flags(&mut self, node: usize, replacement: Replacement) {
-        let (member, cluster) = (self.nodes[node].id(), self.nodes[node].config.cluster);
+        let member = self.nodes[node].id();
+        let cluster = self.nodes[node].config.cluster;
         let flags = &mut self.nodes[node].host.flags;
         match replacement {
             Replacement::Existing => flags.is_new = false,
@@ -171,7 +172,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.check_layout_refused(node, &config);
         let member = &mut self.nodes[node];
         let Ok(log) = member.disk.log.load(&SnapshotMetadata::default()) else { return false };
-        let (now, empty) = (member.clock.local(now), Arc::new(Content::default()));
+        let now = member.clock.local(now);
+        let empty = Arc::new(Content::default());
         let Ok(mut state) = self.factory.open_state(&config, empty, now) else { return false };
         let entries = log.entries.into_iter().take_while(|entry| entry.index <= upto).collect();
         state.handle(now, StateInput::FromReplica(ToState::Committed { entries }));

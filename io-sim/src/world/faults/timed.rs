@@ -57,7 +57,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             Fault::Cut { from, to, both, rest } => self.cut(from, to, both == 1, rest),
             Fault::IsolateLeader { way, rest } => {
                 let Some(leader) = self.leader() else { return false };
-                let (one, others) = (1 << leader, !(1 << leader));
+                let one = 1 << leader;
+                let others = !(1 << leader);
                 match Direction::of(way) {
                     Direction::Both => self.cut(one, others, true, rest),
                     Direction::Inbound => self.cut(others, one, false, rest),
@@ -65,7 +66,8 @@ impl<F: Factory, O: Observer> World<F, O> {
                 }
             }
             Fault::Clog { from, to, rest } => {
-                let (a, b) = (Place::Member(number(from)), Place::Member(number(to)));
+                let a = Place::Member(number(from));
+                let b = Place::Member(number(to));
                 self.network.clog(a, b, now.saturating_add(rest));
                 true
             }
@@ -74,7 +76,8 @@ impl<F: Factory, O: Observer> World<F, O> {
                 true
             }
             Fault::Misroute { from, to, at, rest } => {
-                let (a, b) = (Place::Member(number(from)), Place::Member(number(to)));
+                let a = Place::Member(number(from));
+                let b = Place::Member(number(to));
                 self.network.misroute(a, b, number(at), now.saturating_add(rest));
                 true
             }
@@ -166,7 +169,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn cut_clients(&mut self, node: usize, way: Direction, rest: u64) -> bool {
         let until = self.now().saturating_add(rest);
         for client in 0..self.clients.count() {
-            let (client, member) = (Place::Client(client), Place::Member(node));
+            let client = Place::Client(client);
+            let member = Place::Member(node);
             if way != Direction::Outbound {
                 self.network.cut(client, member, until);
             }

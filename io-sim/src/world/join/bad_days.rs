@@ -36,7 +36,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Reads the backup, while the machine goes on asking and answering.
     pub(crate) fn stage_restore(&mut self, node: usize, decision: Decision) {
-        let (now, run) = (self.now(), self.nodes[node].host.run);
+        let now = self.now();
+        let run = self.nodes[node].host.run;
         // The machines of a second cluster have another bucket.
         let is_own = self.nodes[node].host.stray != Some(Stray::Successor);
         let has_keys = self.has_begun && self.backups.is_on() && is_own;

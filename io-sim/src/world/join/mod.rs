@@ -86,8 +86,8 @@ impl Join {
     pub(crate) fn copy_list(&mut self, original: &Self) {
         self.names.clone_from(&original.names);
         for (machine, original) in self.machines.iter_mut().zip(&original.machines) {
-            (machine.is_to_retire, machine.retirement) =
-                (original.is_to_retire, original.retirement);
+            machine.is_to_retire = original.is_to_retire;
+            machine.retirement = original.retirement;
         }
         self.size = original.size;
     }
@@ -96,7 +96,8 @@ impl Join {
     pub(crate) fn forget_confirmations(&mut self) {
         self.size.forget();
         self.machines.iter_mut().for_each(|machine| machine.retirement.forget());
-        (self.sized_since, self.lost_since) = (None, None);
+        self.sized_since = None;
+        self.lost_since = None;
     }
 
     /// `None` if the cluster runs with etcd's flags.
@@ -126,7 +127,8 @@ impl Join {
 impl<F: Factory, O: Observer> World<F, O> {
     /// The settings of the autopilot on a machine.
     pub(crate) fn join_settings(&self, node: usize) -> Settings {
-        let (member, mut settings) = (&self.nodes[node], Settings::default());
+        let member = &self.nodes[node];
+        let mut settings = Settings::default();
         settings.election_timeout = member.config.election_timeout;
         let Some(join) = &self.join else { return settings };
         settings.name.clone_from(&member.config.name);
@@ -172,7 +174,9 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Does a part of the setup that only clusters with `--join` have.
     pub(crate) fn operate_join(&mut self, setup: Setup) {
-        let (now, healing, count) = (self.now(), self.plan.healing(), self.nodes.len());
+        let now = self.now();
+        let healing = self.plan.healing();
+        let count = self.nodes.len();
         let Some(join) = &mut self.join else { return };
         let number = |node: u64| node as usize % count;
         let end = |rest: u64| now.saturating_add(rest).min(healing);
@@ -255,7 +259,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// The operator repeats a request for a size, and follows the advice in the logs.
     pub(crate) fn tend_join(&mut self) {
-        let (now, wanted) = (self.now(), self.voters_wanted());
+        let now = self.now();
+        let wanted = self.voters_wanted();
         let Some(join) = &mut self.join else { return };
         join.resize.take_if(|voters| Some(*voters as usize) == wanted);
         let node = join.rng.below(self.nodes.len() as u64) as usize;
@@ -280,7 +285,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// All machines run, and the list of a cluster that has begun leads to all.
     pub(crate) fn heal_join(&mut self) {
-        let (count, has_begun) = (self.nodes.len(), self.has_begun);
+        let count = self.nodes.len();
+        let has_begun = self.has_begun;
         let Some(join) = &mut self.join else { return };
         join.names[0].extend((self.plan.shape.nodes as usize..count).filter(|_| has_begun));
         // The autopilot may just be giving a lost machine a vote.

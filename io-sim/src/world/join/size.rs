@@ -100,8 +100,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             let is_due = self.is_inside(node) && !facts.roster.is_retired(&machine.config.name);
             let mut own = facts.members.iter().filter(|it| it.id == machine.id().get());
             if is_due && !own.any(|member| self.works(member)) {
-                let (name, id, url) =
-                    (&machine.config.name, machine.id(), machine.host.urls.concat());
+                let name = &machine.config.name;
+                let id = machine.id();
+                let url = machine.host.urls.concat();
                 let moved =
                     if join.machines[node].has_moved { ", to which it has moved" } else { "" };
                 return Err(format!("member {id} on machine {name} does not work at {url}{moved}"));
@@ -122,7 +123,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Whether the cluster has had its size for a while. Objects if its time for that is over.
     pub(crate) fn has_reached_size(&mut self) -> bool {
         self.tend_full_disks();
-        let (now, checked) = (self.now(), self.check_size());
+        let now = self.now();
+        let checked = self.check_size();
         let timeout = self.plan.shape.election_ms * MILLISECOND;
         let is_hopeless = self.leader().is_none() && self.has_lost_majority();
         let allowed = timeout * if is_hopeless { HOPELESS_TIMEOUTS } else { STEPS_TIMEOUTS };
@@ -184,7 +186,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let facts = leader.and(self.leader_facts()).ok_or("it has no leader")?;
         let works = |member: &&pb::Member| self.works(member);
         let stays = |member: &&pb::Member| !facts.roster.is_retired(&member.name);
-        let (voters, wanted) = (facts.voters().count(), facts.roster.voters());
+        let voters = facts.voters().count();
+        let wanted = facts.roster.voters();
         self.check_requests(&facts.roster)?;
         self.check_machines(facts)?;
         if voters > wanted {

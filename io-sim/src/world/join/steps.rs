@@ -55,7 +55,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(crate) fn follow_leader(&mut self, node: usize) {
         let member = &self.nodes[node];
         let (Some(join), Some(view)) = (&mut self.join, &member.view) else { return };
-        let (known, role) = (&mut join.machines[node].knowledge, view.facts().role);
+        let known = &mut join.machines[node].knowledge;
+        let role = view.facts().role;
         if role.is_leader && role.term != known.term {
             let elected_at = member.clock.local(self.queue.now());
             *known = Knowledge { term: role.term, elected_at, ..Knowledge::default() };
@@ -74,7 +75,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let member = &self.nodes[node];
         let (Some(join), Some(view)) = (&mut self.join, &member.view) else { return };
         let Input::Replied { url, replies } = input else { return };
-        let (known, facts) = (&mut join.machines[node].knowledge, view.facts());
+        let known = &mut join.machines[node].knowledge;
+        let facts = view.facts();
         known.unsupported.remove(url);
         known.unsupported.extend(replies.contains(&Reply::Unsupported).then(|| url.clone()));
         known.senders.insert(url.clone(), (truth.from.clone(), self.queue.now()));
@@ -99,14 +101,16 @@ impl<F: Factory, O: Observer> World<F, O> {
         if !member.is_member() {
             return;
         }
-        let (known, facts) = (&join.machines[node].knowledge, &**view.facts());
+        let known = &join.machines[node].knowledge;
+        let facts = &**view.facts();
         let check = Check { world: self, join, known, facts, now: member.clock.local(self.now()) };
         let Some(change) = step.change() else {
             let leaving = step.roster().map(Roster::leaving);
             let is_new =
                 |it: &&pb::Member| Some(MemberId(it.id)) == leaving && !check.is_leaving(it);
             let Some(leaving) = facts.members.iter().find(is_new) else { return };
-            let (id, checked) = (MemberId(leaving.id), check.dismissal(leaving));
+            let id = MemberId(leaving.id);
+            let checked = check.dismissal(leaving);
             return self.conclude_step("retired-dismissed", id, checked.and(check.permission(id)));
         };
         let concerned = facts.members.iter().find(|it| it.id == change.node_id);
@@ -178,7 +182,8 @@ impl<F: Factory, O: Observer> Check<'_, F, O> {
 
     fn removal(&self, voter: &pb::Member) -> Checked {
         let facts = self.facts;
-        let (voters, wanted) = (facts.voters().count(), facts.roster.voters());
+        let voters = facts.voters().count();
+        let wanted = facts.roster.voters();
         if voters <= wanted {
             let is_spare =
                 |it: &&pb::Member| it.is_learner && facts.roster.contains(MemberId(it.id));

@@ -20,7 +20,8 @@ use crate::world::table::Content;
 
 impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn begin_worst_day(&mut self, setup: Setup) {
-        let (now, count) = (self.now(), self.nodes.len());
+        let now = self.now();
+        let count = self.nodes.len();
         match setup {
             Setup::LoseMajority { survivors, rest, .. } => {
                 self.join.iter_mut().for_each(|join| join.loss = Some((survivors, rest)));
@@ -53,7 +54,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// The operator reads for a while that the majority is lost, and then runs `cluster recover`.
     pub(super) fn follow_advice_to_recover(&mut self) {
-        let (now, has_leader) = (self.now(), self.leader().is_some());
+        let now = self.now();
+        let has_leader = self.leader().is_some();
         let Some(join) = &mut self.join else { return };
         join.lost_since.take_if(|_| has_leader);
         let is_due = join.lost_since.is_some_and(|since| since + KNOWN_AFTER + SECOND <= now);
@@ -84,7 +86,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     pub(crate) fn install_restore(&mut self, node: usize, store: Content) {
         let metadata = stored_metadata(&store).expect("a restore writes its position");
-        let (revision, founder) = (store.revision(), &mut self.nodes[node]);
+        let revision = store.revision();
+        let founder = &mut self.nodes[node];
         founder.config.bootstrap.clear();
         founder.host.files.restored_revision = Some(revision);
         founder.fill_disk(log_of_restore(metadata), store);

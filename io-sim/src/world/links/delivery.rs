@@ -55,7 +55,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         };
         let Some(body) = &message.message else { return };
         let class = MessageClass::of(body);
-        let (now, places) = (self.queue.now(), (Place::Member(from), Place::Member(to)));
+        let now = self.queue.now();
+        let places = (Place::Member(from), Place::Member(to));
         if class == MessageClass::Snapshot && snapshot.is_none() {
             return self.fail_snapshot(from, &message);
         }
@@ -77,8 +78,8 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.learn(from, 10 * MILLISECOND, ReplicaInput::Unreachable { to });
             }
             Fate::Arrives { at, again, connection, astray } => {
-                let (at_node, is_copy) =
-                    (astray.filter(|_| snapshot.is_none()).unwrap_or(to), false);
+                let at_node = astray.filter(|_| snapshot.is_none()).unwrap_or(to);
+                let is_copy = false;
                 let Node { config, host, .. } = &self.nodes[from];
                 let sender = (config.member, host.files.created_at);
                 let transit = |message| MessageInFlight {
@@ -149,10 +150,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             // A late one must not outlast the faults: meanwhile the leader sends no other.
             let left = (self.plan.shape.seconds * SECOND).saturating_sub(self.queue.now());
             let rng = &mut self.nodes[transit.from].rng;
-            let (is_late, is_double) = (
-                rng.hits(fault_profile.image_late as u32),
-                rng.hits(fault_profile.image_twice as u32),
-            );
+            let is_late = rng.hits(fault_profile.image_late as u32);
+            let is_double = rng.hits(fault_profile.image_twice as u32);
             if is_late {
                 rest += rng.below(left.clamp(1, 20 * SECOND));
                 self.count_fired("snapshot-late");
@@ -168,7 +167,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Sends a duplicate of a snapshot, slightly earlier or later, without the sender's knowledge.
     fn send_copy(&mut self, rest: u64, transit: &MessageInFlight, content: &Content) {
-        let (a, b) = (Place::Member(transit.from), Place::Member(transit.to));
+        let a = Place::Member(transit.from);
+        let b = Place::Member(transit.to);
         let fate = self.network.send(self.queue.now(), a, b, MessageClass::Snapshot as usize);
         let Fate::Arrives { at, connection, .. } = fate else { return };
         let rest = rest / 2 + self.nodes[transit.from].rng.below(rest.max(SECOND));
@@ -180,7 +180,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     pub(crate) fn arrive(&mut self, transit: MessageInFlight, snapshot: Option<Content>) {
         let MessageInFlight { from, to, at, sender, connection, message, is_copy } = transit;
-        let (a, b) = (Place::Member(from), Place::Member(to));
+        let a = Place::Member(from);
+        let b = Place::Member(to);
         let arrives = self.network.arrive(a, b, connection) && self.nodes[at].is_up();
         let kind = match &message.message {
             Some(Message::Raft(raft)) => Some(raft.r#type()),
@@ -204,7 +205,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         self.refuse_falsely(at, from);
         self.note_taken(at, from, kind);
-        let (origin, (from, created_at)) = (from, sender);
+        let origin = from;
+        let (from, created_at) = sender;
         self.nodes[at].host.files.senders.entry(from).or_insert(created_at);
         let Some(message) = message.message else { return };
         match StateInput::from_peer(from, message) {

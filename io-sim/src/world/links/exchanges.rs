@@ -53,13 +53,16 @@ pub(crate) struct Truth {
 impl<F: Factory, O: Observer> World<F, O> {
     /// Whether the link between two machines works both ways.
     pub(crate) fn is_linked(&self, a: usize, b: usize) -> bool {
-        let (now, a, b) = (self.now(), Place::Member(a), Place::Member(b));
+        let now = self.now();
+        let a = Place::Member(a);
+        let b = Place::Member(b);
         a != b && !self.network.is_cut(now, a, b) && !self.network.is_cut(now, b, a)
     }
 
     /// Whether a running member keeps connecting to the member on that machine, and gets through.
     pub(crate) fn dials(&self, from: usize, at: usize) -> bool {
-        let (sender, receiver) = (&self.nodes[from], &self.nodes[at]);
+        let sender = &self.nodes[from];
+        let receiver = &self.nodes[at];
         let mut routes = sender.host.routes_to(receiver.config.member);
         sender.is_up()
             && sender.config.cluster == receiver.config.cluster
@@ -69,9 +72,11 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Whether a member that knows the one on `at` has dialed it for longer than a start listens.
     pub(crate) fn has_long_dialed(&self, from: usize, at: usize) -> bool {
-        let (sender, id) = (&self.nodes[from], self.nodes[at].id());
+        let sender = &self.nodes[from];
+        let id = self.nodes[at].id();
         let since = self.now().saturating_sub(2 * ANSWER_MAX);
-        let (a, b) = (Place::Member(from), Place::Member(at));
+        let a = Place::Member(from);
+        let b = Place::Member(at);
         let mut members = sender.view.iter().flat_map(|view| view.facts().members.iter());
         sender.is_member()
             && self.dials(from, at)
@@ -84,7 +89,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Whether a running member gets through to that machine, and has not greeted it yet.
     fn is_greeting_due(&self, from: usize, at: usize) -> bool {
-        let (sender, receiver) = (&self.nodes[from], &self.nodes[at].host);
+        let sender = &self.nodes[from];
+        let receiver = &self.nodes[at].host;
         sender.is_up()
             && receiver.lifecycle.is_some()
             && !receiver.greeted.contains(&from)
@@ -105,8 +111,10 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// The time at which a message between a member and a machine arrives. Now and then it is up
     /// to `longest` late.
     fn arrival_time(&mut self, node: usize, other: Option<usize>, longest: u64) -> u64 {
-        let (a, b) = (Place::Member(node), Place::Member(other.unwrap_or(node)));
-        let (latency, order) = (self.network.latency(a, b), &mut self.orders[node]);
+        let a = Place::Member(node);
+        let b = Place::Member(other.unwrap_or(node));
+        let latency = self.network.latency(a, b);
+        let order = &mut self.orders[node];
         let at = self.queue.now() + order.rng.between(latency, 2 * latency);
         order.delay(at, longest)
     }
@@ -164,7 +172,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         if !sender.is_up() || self.nodes[at].host.greeted.contains(&from) {
             return;
         }
-        let (cluster, member) = (sender.config.cluster, sender.config.member);
+        let cluster = sender.config.cluster;
+        let member = sender.config.member;
         let Some(lifecycle) = self.lifecycle_of(from) else { return };
         let peer_urls = lifecycle.book().own_urls().to_vec();
         let greeting = Greeting { cluster, from: member, peer_urls, history: lifecycle.history() };
@@ -182,7 +191,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// The members whose messages machine `by` has taken from another disk than that of `asker`.
     fn other_disks_known(&self, by: usize, asker: usize) -> Vec<MemberId> {
-        let (knower, own) = (&self.nodes[by], self.nodes[asker].host.files.created_at);
+        let knower = &self.nodes[by];
+        let own = self.nodes[asker].host.files.created_at;
         let senders = knower.host.files.senders.iter().filter(|_| knower.is_up());
         senders.filter(|(_, created_at)| **created_at != own).map(|(id, _)| *id).collect()
     }

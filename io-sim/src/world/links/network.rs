@@ -228,7 +228,9 @@ impl Network {
     pub fn heal(&mut self, from: Place, to: Place) {
         let place = self.place(from, to);
         let link = &mut self.links[place];
-        (link.cut_until, link.clogged_until, link.misrouted) = (0, 0, None);
+        link.cut_until = 0;
+        link.clogged_until = 0;
+        link.misrouted = None;
         link.reset();
     }
 

@@ -45,7 +45,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(crate) fn end_after(&mut self, node: usize, rest: u64, ending: Ending) {
-        let (at, boot) = (self.now().saturating_add(rest), self.nodes[node].boot);
+        let at = self.now().saturating_add(rest);
+        let boot = self.nodes[node].boot;
         self.queue.push(at, Class::Fault, Event::Ends(node, boot, ending));
     }
 
@@ -117,7 +118,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         let in_use = member.disk.store.snapshot().bytes();
         member.files_bytes = member.files_bytes.max(in_use);
-        let (allocated, is_disk_low) = (member.files_bytes, member.space.is_low());
+        let allocated = member.files_bytes;
+        let is_disk_low = member.space.is_low();
         if is_disk_low != member.space.is_filled() {
             let what = format!("member {} finds its disk low: {is_disk_low}, wrongly", member.id());
             self.object(Verdict::Correctness, "space", what);

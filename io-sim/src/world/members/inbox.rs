@@ -169,10 +169,12 @@ impl<I: Input> Inbox<I> {
             self.ready.push_back(arrival);
             return None;
         }
-        let (now, (source, delay)) = (arrival.at, arrival.input.route());
+        let now = arrival.at;
+        let (source, delay) = arrival.input.route();
         let count = self.counts.entry(arrival.input.kind()).or_default();
         let is_rare = *count < 2 + self.total / RARE_ONE_IN;
-        (*count, self.total) = (*count + 1, self.total + 1);
+        *count = *count + 1;
+        self.total = self.total + 1;
         self.release(|hold| match delay {
             Delay::Any => hold.source == source && hold.is_usual,
             Delay::Usual => false,
@@ -189,7 +191,8 @@ impl<I: Input> Inbox<I> {
             Delay::None | Delay::Barrier => None,
         };
         if let Some(until) = until {
-            let (is_usual, arrivals) = (delay == Delay::Usual, vec![arrival]);
+            let is_usual = delay == Delay::Usual;
+            let arrivals = vec![arrival];
             self.holds.push(Hold { source, until, is_usual, is_rare, arrivals });
             return Some(until);
         }
@@ -258,7 +261,8 @@ mod tests {
 
     /// All orders in which these inputs leave an inbox.
     fn orders(inputs: &[(char, Source, Delay)]) -> Vec<String> {
-        let (plan, chance) = (Plan::calm(1, Shape { rate: 1, ..Shape::R3 }), u32::MAX.into());
+        let plan = Plan::calm(1, Shape { rate: 1, ..Shape::R3 });
+        let chance = u32::MAX.into();
         let mut order = Order::new(&plan, &[Setup::Reorder { chance, rest: SECOND }], 0);
         let run = |_| {
             let mut inbox = Inbox::default();
@@ -276,13 +280,15 @@ mod tests {
 
     #[test]
     fn sources_overtake_each_other_and_keep_their_own_order() {
-        let (a, b) = (('a', Source::Disk, Delay::Any), ('b', Source::Disk, Delay::Any));
+        let a = ('a', Source::Disk, Delay::Any);
+        let b = ('b', Source::Disk, Delay::Any);
         assert_eq!(orders(&[a, b, ('x', Source::Calls, Delay::Any)]), ["abx", "axb", "xab"]);
     }
 
     #[test]
     fn urgent_inputs_are_never_overtaken() {
-        let (a, x) = (('a', Source::Calls, Delay::Any), ('x', Source::Streams, Delay::Any));
+        let a = ('a', Source::Calls, Delay::Any);
+        let x = ('x', Source::Streams, Delay::Any);
         assert_eq!(orders(&[a, ('!', Source::Disk, Delay::None), x]), ["!ax", "!xa", "a!x"]);
         assert_eq!(orders(&[a, ('!', Source::Disk, Delay::Barrier), x]), ["a!x"]);
     }

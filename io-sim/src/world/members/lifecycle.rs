@@ -26,7 +26,8 @@ pub(crate) const RESTART: u64 = 200 * MILLISECOND;
 impl<F: Factory, O: Observer> World<F, O> {
     /// Starts a process. One that has no entries decides first what it becomes.
     pub(crate) fn start(&mut self, node: usize) {
-        let (member, now) = (&self.nodes[node], self.now());
+        let member = &self.nodes[node];
+        let now = self.now();
         let is_off = member.is_lost || member.host.urls.is_empty() || now < member.host.off_until;
         if member.host.lifecycle.is_some() || is_off {
             return;
@@ -38,7 +39,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             Err(Refusal::StoreWithoutLog) => return self.start_after(node, RESTART),
             Err(Refusal::OtherHistory(_)) => return self.move_directory_away(node),
         }
-        let (settings, member) = (self.join_settings(node), &mut self.nodes[node]);
+        let settings = self.join_settings(node);
+        let member = &mut self.nodes[node];
         member.host.has_other_list = member.host.stray == Some(Stray::Successor);
         let place = (node as u64 + 1) << 32 | member.host.run;
         let seed = Rng::new(self.plan.seed, Purpose::Operator, place).bits();
@@ -108,7 +110,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Gives the machine an input, and executes its outputs.
     pub(crate) fn turn_lifecycle(&mut self, node: usize, input: Option<Input>) {
-        let (now, run) = (self.nodes[node].clock.local(self.now()), self.nodes[node].host.run);
+        let now = self.nodes[node].clock.local(self.now());
+        let run = self.nodes[node].host.run;
         let is_paused = self.resumes_at(node).is_some();
         self.begin_step(node);
         self.follow_leader(node);
@@ -222,19 +225,24 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     fn create_log(&mut self, node: usize, decision: Decision) {
         let staged = self.take_staged(node);
-        let (now, Node { config, host, .. }) = (self.now(), &mut self.nodes[node]);
-        let (cluster, member, is_first) = (config.cluster, config.member, host.files.is_first_log);
+        let now = self.now();
+        let Node { config, host, .. } = &mut self.nodes[node];
+        let cluster = config.cluster;
+        let member = config.member;
+        let is_first = host.files.is_first_log;
         let log = host.files.has_log.then_some(BlankLog { cluster, member, is_first });
         let steps = directory::steps(&decision, log, staged.is_some());
         let Decision { cluster, member, mut peers, is_founder, .. } = decision;
-        (config.cluster, config.member) = (cluster, member);
+        config.cluster = cluster;
+        config.member = member;
         config.bootstrap = if is_founder { peers.clone() } else { Vec::new() };
         for step in &steps {
             let files = &mut host.files;
             match step {
                 Step::RemoveBlankLog => (files.has_log, files.is_first_log) = (false, false),
                 Step::CreateLog | Step::InstallRestore => {
-                    (files.has_log, files.created_at) = (true, now);
+                    files.has_log = true;
+                    files.created_at = now;
                 }
                 Step::NoteFirstLog => files.is_first_log = true,
             }

@@ -53,7 +53,8 @@ fn apply_setting(setup: Setup, number: usize, config: &mut Config) {
                 AutoCompaction::Revisions(revisions.try_into().unwrap_or(i64::MAX));
         }
         Setup::NoteInterval { ms } => {
-            (config.note_interval, config.notes_deletions) = (Duration::from_millis(ms), true);
+            config.note_interval = Duration::from_millis(ms);
+            config.notes_deletions = true;
         }
         Setup::LogBytes { bytes } => config.log_bytes_max = bytes,
         Setup::SharedLogBytes { bytes } => config.shared_log_bytes_max = bytes,
@@ -70,7 +71,8 @@ fn apply_setting(setup: Setup, number: usize, config: &mut Config) {
         Setup::KeepClients {} => config.sends_clients_away = false,
         Setup::RestartLeases {} => config.keeps_lease_time = false,
         Setup::Join { .. } => {
-            (config.cluster, config.member) = (ClusterId(0), MemberId(0));
+            config.cluster = ClusterId(0);
+            config.member = MemberId(0);
             config.bootstrap.clear();
         }
         Setup::AppendDelay { ms } => config.append_delay = Duration::from_millis(ms),
@@ -109,7 +111,8 @@ pub fn config_of(plan: &Plan, number: usize) -> Config {
 
 /// The configuration that the settings of a setup vary.
 fn base_config(plan: &Plan, setup: &[Setup], number: usize) -> Config {
-    let (shape, fault_profile) = (&plan.shape, &plan.fault_profile);
+    let shape = &plan.shape;
+    let fault_profile = &plan.fault_profile;
     let snapshot_count = match fault_profile.snapshot_count {
         0 => shape.snapshot_count,
         count => count,

@@ -28,7 +28,8 @@ use crate::world::shell_observation::ShellObservation;
 impl<F: Factory, O: Observer> World<F, O> {
     /// Puts an input in the replica's inbox.
     pub(crate) fn give_replica(&mut self, node: usize, input: ReplicaInput) {
-        let (arrival, inbox) = (self.arrival(input), &mut self.nodes[node].replica_inbox);
+        let arrival = self.arrival(input);
+        let inbox = &mut self.nodes[node].replica_inbox;
         if has_room(inbox.ready(), &arrival.input) {
             let held_until = inbox.push(arrival, &mut self.orders[node]);
             self.follow_inbox(node, Part::Replica, held_until);
@@ -97,7 +98,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.begin_step(node);
         let busy = self.nodes[node].draw_turn(now, part, self.plan.fault_profile.step_us);
         let turn = &mut self.nodes[node].turns[part as usize];
-        (turn.is_due, turn.is_running) = (false, true);
+        turn.is_due = false;
+        turn.is_running = true;
         turn.busy_until = turn.busy_until.max(now + busy);
         self.note_step(node, part, now + busy);
         self.trace.begin(now, node, part as u8);
@@ -113,7 +115,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Gives a machine the inputs and the timer of one turn.
     fn feed(&mut self, node: usize, part: Part) {
-        let (now, member) = (self.queue.now(), &mut self.nodes[node]);
+        let now = self.queue.now();
+        let member = &mut self.nodes[node];
         let Course { inputs, timeout_after, duration } =
             self.orders[node].course(member.ready_inputs(part));
         let last_at = std::mem::replace(&mut member.turns[part as usize].last_at, now);
@@ -165,7 +168,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         if let ReplicaInput::Peer { from, message } = &input {
             let accepts = message.r#type() == MessageType::MsgAppResp && !message.reject;
             let acknowledged = LogIndex(if accepts { message.index } else { 0 });
-            let (member, from) = (self.nodes[node].id(), *from);
+            let member = self.nodes[node].id();
+            let from = *from;
             self.tell_shell(&ShellObservation::Heard { member, from, clock, acknowledged });
             if message.to == member.get() {
                 self.tell_shell(&ShellObservation::Took(Sent::of(from, member, message)));
@@ -274,7 +278,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         self.replay(node, Replay::compare);
         if self.nodes[node].is_up() {
-            let (member, clock) = (self.nodes[node].id(), self.nodes[node].clock.local(self.now()));
+            let member = self.nodes[node].id();
+            let clock = self.nodes[node].clock.local(self.now());
             self.tell_shell(&ShellObservation::Drained { member, clock });
         }
     }
@@ -293,8 +298,10 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Checks the machine, and schedules its next turn and its next timer.
     fn end_turn(&mut self, node: usize, part: Part) {
-        let (now, member) = (self.queue.now(), &mut self.nodes[node]);
-        let (timer, work) = (member.timer(part), member.catch_up_steps(part));
+        let now = self.queue.now();
+        let member = &mut self.nodes[node];
+        let timer = member.timer(part);
+        let work = member.catch_up_steps(part);
         let Some(machines) = &member.machines else { return };
         let turn = &mut member.turns[part as usize];
         turn.is_running = false;

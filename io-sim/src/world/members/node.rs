@@ -169,7 +169,8 @@ pub(crate) struct Node<F: Factory> {
 impl<F: Factory> Node<F> {
     /// A member that was never started.
     pub(crate) fn new(config: Config, clock: Clock, disk: Disk, rng: Rng) -> Self {
-        let (host, been) = (Host::new(&config), BTreeSet::from([config.member]));
+        let host = Host::new(&config);
+        let been = BTreeSet::from([config.member]);
         Self {
             config,
             machines: None,
@@ -260,7 +261,9 @@ impl<F: Factory> Node<F> {
             peer_urls: member.peer_ur_ls.clone(),
         };
         let flags = &mut self.host.flags;
-        (flags.member, flags.peers, flags.is_new) = (id, members.iter().map(peer).collect(), false);
+        flags.member = id;
+        flags.peers = members.iter().map(peer).collect();
+        flags.is_new = false;
         self.host.urls = self.awaits.take().into_iter().collect();
         self.been.insert(id);
         self.config.member = id;
@@ -306,13 +309,19 @@ impl<F: Factory> Node<F> {
     /// Gives a new machine the flags, the clock and all files of another one.
     pub(crate) fn copy_machine(&mut self, original: &Self) {
         let Self { config, clock, disk, host, .. } = original;
-        (self.config, self.clock) = (config.clone(), clock.clone());
+        self.config = config.clone();
+        self.clock = clock.clone();
         // The number of a start decides about its release.
-        (self.boot, self.is_lost) = (original.boot, original.is_lost);
-        (self.host.flags, self.host.urls) = (host.flags.clone(), host.urls.clone());
-        (self.host.files, self.backlog) = (host.files.clone(), original.backlog.clone());
-        (self.log_is_from_etcd, self.begun_at) = (original.log_is_from_etcd, original.begun_at);
-        (self.files_bytes, self.disk.log) = (original.files_bytes, disk.log.synced());
+        self.boot = original.boot;
+        self.is_lost = original.is_lost;
+        self.host.flags = host.flags.clone();
+        self.host.urls = host.urls.clone();
+        self.host.files = host.files.clone();
+        self.backlog = original.backlog.clone();
+        self.log_is_from_etcd = original.log_is_from_etcd;
+        self.begun_at = original.begun_at;
+        self.files_bytes = original.files_bytes;
+        self.disk.log = disk.log.synced();
         self.disk.store.crash(self.disk.pace.rng(), Some(disk.store.snapshot()));
     }
 
@@ -331,15 +340,21 @@ impl<F: Factory> Node<F> {
 
     fn empty_disk(&mut self) {
         self.host.end();
-        (self.host.files, self.host.stray) = (Files::default(), None);
-        (self.term, self.begun_at) = (Term(0), None);
-        (self.restored_at, self.old_copy) = (None, None);
+        self.host.files = Files::default();
+        self.host.stray = None;
+        self.term = Term(0);
+        self.begun_at = None;
+        self.restored_at = None;
+        self.old_copy = None;
         self.log_is_from_etcd = None;
-        (self.disk.log, self.disk.store) = (Log::default(), Store::default());
+        self.disk.log = Log::default();
+        self.disk.store = Store::default();
         self.backlog = Objects::default();
         self.disk.pace.heal();
-        (self.applied, self.disk.stored) = ((LogIndex(0), 0), LogIndex(0));
-        (self.acknowledged, self.known) = (LogIndex(0), Arc::default());
+        self.applied = (LogIndex(0), 0);
+        self.disk.stored = LogIndex(0);
+        self.acknowledged = LogIndex(0);
+        self.known = Arc::default();
         self.disk.failing = None;
     }
 
@@ -426,7 +441,8 @@ impl<F: Factory> Node<F> {
         self.machines =
             Some(Machines { replica, state, replay: replay.map_err(StorageFault::new)? });
         self.turns.iter_mut().for_each(|turn| turn.last_at = now);
-        (self.disk.stored, self.cuts_log_from) = (stored.index, Some(stored.index));
+        self.disk.stored = stored.index;
+        self.cuts_log_from = Some(stored.index);
         Ok((log, stored))
     }
 
@@ -466,7 +482,8 @@ impl<F: Factory> Node<F> {
 
     /// Power is gone: memory is lost, and what the disk may lose.
     pub(crate) fn lose_power(&mut self) {
-        (self.machines, self.backup) = (None, None);
+        self.machines = None;
+        self.backup = None;
         self.host.end();
         self.boot += 1;
         self.replica_inbox.clear();
@@ -480,7 +497,8 @@ impl<F: Factory> Node<F> {
         self.proposals = Proposals::default();
         self.credit = [Vec::new(), Vec::new()];
         self.conf_state_index = ConfStateIndex::default();
-        (self.repairs, self.read_fault) = (0, None);
+        self.repairs = 0;
+        self.read_fault = None;
         self.disk.lose_power();
     }
 

@@ -32,7 +32,8 @@ use crate::world::table::Content;
 impl<F: Factory, O: Observer> World<F, O> {
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn execute_replica(&mut self, node: usize, output: ReplicaOutput) {
-        let (member, now) = (self.nodes[node].id(), self.now());
+        let member = self.nodes[node].id();
+        let now = self.now();
         match output {
             ReplicaOutput::ToState(message) => {
                 if matches!(message, ToState::TakeSnapshot) {
@@ -81,7 +82,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn execute_state(&mut self, node: usize, output: StateOutput) {
-        let (member, now) = (self.nodes[node].id(), self.now());
+        let member = self.nodes[node].id();
+        let now = self.now();
         self.tell_shell(&ShellObservation::Emitted { member, output: &output });
         match output {
             StateOutput::ToReplica(message) => self.forward_to_replica(node, message),
@@ -276,7 +278,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(crate) fn complete_on_disk(&mut self, node: usize, operation: DiskOperation) {
-        let (member, now) = (self.nodes[node].id(), self.now());
+        let member = self.nodes[node].id();
+        let now = self.now();
         let disk = &mut self.nodes[node].disk;
         let mut actions = disk.complete(member, now, operation);
         // Production also syncs a store that is idle, or that has much to lose. Frequent syncs

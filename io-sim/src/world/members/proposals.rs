@@ -59,7 +59,9 @@ impl Proposals {
         message: &PeerMessage,
     ) -> Option<Observation> {
         let Some(Message::ChangeRequest(request)) = &message.message else { return None };
-        let (id, term, data) = (RequestId(request.id), Term(request.term), request.change.clone());
+        let id = RequestId(request.id);
+        let term = Term(request.term);
+        let data = request.change.clone();
         let call = self.take(member, id, EntryKind::ConfChange, &data);
         Some(Observation::Proposed { member, id, term, call, data })
     }
@@ -140,7 +142,8 @@ mod tests {
 
     #[test]
     fn change_proposed_after_its_call_ended_is_not_attributed_to_another() {
-        let (mut proposals, member) = (Proposals::default(), MemberId(1));
+        let mut proposals = Proposals::default();
+        let member = MemberId(1);
         let remove = || Request::MemberRemove(MemberRemoveRequest { id: 3 });
         let change = ConfChange {
             r#type: Kind::ConfChangeRemoveNode as i32,

@@ -101,7 +101,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Reports trouble that lasts until this time, or only for this instant.
     pub(crate) fn trouble(&mut self, node: usize, trouble: Trouble, until: u64) {
-        let (member, until) = (self.nodes[node].id(), Time(until.max(self.now())));
+        let member = self.nodes[node].id();
+        let until = Time(until.max(self.now()));
         self.tell_shell(&ShellObservation::Troubled { member, trouble, until });
     }
 
@@ -152,7 +153,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Reports the conditions of a machine whose end is not known at their beginning.
     pub(crate) fn survey(&mut self, node: usize) {
-        let (machine, until) = (&self.nodes[node], self.activity.next_survey_at);
+        let machine = &self.nodes[node];
+        let until = self.activity.next_survey_at;
         let conditions = [
             (machine.disk.pace.is_hung(), Trouble::SlowLog),
             (machine.disk.pace.is_hung(), Trouble::SlowStore),

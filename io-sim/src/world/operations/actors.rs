@@ -88,8 +88,8 @@ impl<F: Factory, O: Observer> World<F, O> {
                     self.wipe(node);
                 }
                 Action::Call(node, request) => {
-                    let (client, purpose) =
-                        (self.clients.operator_number(), CallPurpose::MemberChange);
+                    let client = self.clients.operator_number();
+                    let purpose = CallPurpose::MemberChange;
                     self.call(client, node, purpose, Operation::Request(request));
                 }
             }

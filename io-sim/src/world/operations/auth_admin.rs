@@ -68,12 +68,14 @@ impl AuthChange {
                 request.auth_user_delete = Some(delete.into());
             }
             Self::ChangePassword { user } => {
-                let (name, password) = (user_name(user), String::new());
+                let name = user_name(user);
+                let password = String::new();
                 let change = pb::AuthUserChangePasswordRequest { name, password, hashed_password };
                 request.auth_user_change_password = Some(change.into());
             }
             Self::Grant { user, role } => {
-                let (user, role) = (user_name(user), name('r', role));
+                let user = user_name(user);
+                let role = name('r', role);
                 let grant = pb::AuthUserGrantRoleRequest { user, role };
                 request.auth_user_grant_role = Some(grant.into());
             }
@@ -192,14 +194,16 @@ impl<F: Factory, O: Observer> World<F, O> {
         if self.plan.shape.users == 0 {
             return Some(Ok(AuthInfo::default()));
         }
-        let (view, open) = (view?, self.clients.calls.get(&call)?);
+        let view = view?;
+        let open = self.clients.calls.get(&call)?;
         let shown = open.shown.clone();
         let credential = match &shown {
             ShownCredential::Nothing => Credential::Nothing,
             ShownCredential::Token(token) => Credential::Token(token),
             ShownCredential::CommonName(name) => Credential::CommonName(name),
         };
-        let (index, now) = (view.facts().applied, self.nodes[node].clock.local(self.now()));
+        let index = view.facts().applied;
+        let now = self.nodes[node].clock.local(self.now());
         let who = match view.facts().auth.identify(credential, index, now) {
             Ok(Identified::NotYet(_)) => return None,
             Ok(Identified::As { who, is_renewal_due }) => {
@@ -224,7 +228,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             return;
         };
         let Ok(hash) = view.facts().auth.auth_store.password_hash(&login.name) else { return };
-        let (user, index) = (login.name.clone(), view.facts().applied);
+        let user = login.name.clone();
+        let index = view.facts().applied;
         let member = self.nodes[node].id();
         self.tell(&Observation::Password { member, index, user, hash });
     }

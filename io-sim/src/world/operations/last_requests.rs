@@ -49,7 +49,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             if last.is_answered || std::mem::replace(&mut last.is_under_way, true) {
                 continue;
             }
-            let (wanted, call) = (last.wanted, self.next_call());
+            let wanted = last.wanted;
+            let call = self.next_call();
             let request = match wanted {
                 Wanted::Compact(revision) => {
                     Request::Compact(pb::CompactionRequest { revision, physical: true })
@@ -67,7 +68,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Gives a machine another peer URL, and returns the request that tells the cluster.
     pub(crate) fn update_of(&mut self, node: usize, call: u64) -> Request {
-        let (id, urls) = (self.nodes[node].id().get(), &mut self.nodes[node].host.urls);
+        let id = self.nodes[node].id().get();
+        let urls = &mut self.nodes[node].host.urls;
         // The autopilot would take another URL back.
         if self.join.is_none() {
             urls.push(format!("http://last-{call}:2380"));

@@ -159,7 +159,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let leader = self.leader().and_then(|node| self.facts_with_limits(node));
         let Some(due) = leader.map(|facts| facts.limits().version()) else { return Ok(()) };
         for facts in self.inside().filter_map(|node| self.facts_with_limits(node)) {
-            let (member, own) = (facts.member, facts.limits().version());
+            let member = facts.member;
+            let own = facts.limits().version();
             if own != due && facts.applied.get() >= due {
                 return Err(format!("member {member} has the limits {own}, its leader {due}"));
             }

@@ -285,7 +285,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Whether a member's own list has another machine's member, at a URL that reaches it.
     fn lists(&self, node: usize, other: usize) -> bool {
-        let (view, other) = (self.nodes[node].view.as_ref(), &self.nodes[other]);
+        let view = self.nodes[node].view.as_ref();
+        let other = &self.nodes[other];
         let members = view.filter(|view| !view.facts().is_fenced).map(|view| &view.facts().members);
         let mut listed = members.into_iter().flat_map(|members| members.iter());
         listed.any(|it| {
@@ -321,9 +322,11 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// The view of a random member that clients can reach; not always the newest.
     pub(crate) fn ask_around(&mut self) -> Option<View> {
-        let (operator, now) = (self.clients.operator_number(), self.queue.now());
+        let operator = self.clients.operator_number();
+        let now = self.queue.now();
         let reaches = |node: &usize| {
-            let (client, member) = (Place::Client(operator), Place::Member(*node));
+            let client = Place::Client(operator);
+            let member = Place::Member(*node);
             let shown = self.nodes[*node].view.as_ref();
             shown.is_none_or(|view| !view.facts().is_fenced)
                 && self.nodes[*node].is_up()

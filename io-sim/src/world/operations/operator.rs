@@ -111,7 +111,8 @@ impl Wanted {
             Self::Promote(id) => Request::MemberPromote(pb::MemberPromoteRequest { id: id.get() }),
             Self::Remove(id) => Request::MemberRemove(pb::MemberRemoveRequest { id: id.get() }),
             Self::Update(id, url) => {
-                let (id, peer_ur_ls) = (id.get(), vec![url]);
+                let id = id.get();
+                let peer_ur_ls = vec![url];
                 Request::MemberUpdate(pb::MemberUpdateRequest { id, peer_ur_ls })
             }
             Self::MoveLeader(to) => {
@@ -264,7 +265,8 @@ impl Operator {
     }
 
     fn drop_change(&mut self) {
-        (self.wanted_change, self.tries) = (None, 0);
+        self.wanted_change = None;
+        self.tries = 0;
     }
 
     /// Converts a planned change to a request, if it is possible.
@@ -294,7 +296,8 @@ impl Operator {
             MemberChange::Replace { place } => pick(place).map(Wanted::Remove),
             MemberChange::Update { place } => {
                 self.given += 1;
-                let (id, url) = (pick(place)?, format!("http://moved-{}:2380", self.given));
+                let id = pick(place)?;
+                let url = format!("http://moved-{}:2380", self.given);
                 // The machine is reached at its old URL, too.
                 nodes.iter_mut().find(|node| node.id() == id)?.host.urls.push(url.clone());
                 Some(Wanted::Update(id, url))

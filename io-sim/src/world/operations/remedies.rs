@@ -6,8 +6,9 @@
 //!   histories have parted, or that is refused -> stop all, utl recover, empty the other machines
 //! ```
 //!
-//! A remedy ends each excuse. The oracle [`kept`](crate::world::checks::acknowledged_writes) and the world's own checks cover the
-//! cluster from there, and it must go through all phases after the faults again.
+//! A remedy ends each excuse. The oracle [`kept`](crate::world::checks::acknowledged_writes) and
+//! the world's own checks cover the cluster from there, and it must go through all phases after the
+//! faults again.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -53,7 +54,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.count_fired("recovered-stopped");
         for node in (0..self.nodes.len()).filter(|node| *node != survivor) {
             self.wipe(node);
-            (self.nodes[node].awaits, self.nodes[node].awaits_next) = (None, None);
+            self.nodes[node].awaits = None;
+            self.nodes[node].awaits_next = None;
         }
     }
 
@@ -107,7 +109,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Returns false if the member at that URL refuses.
     fn ask_promise(&mut self, node: usize, url: &String) -> bool {
         let config = &self.nodes[node].config;
-        let (cluster, member) = (config.cluster, config.member);
+        let cluster = config.cluster;
+        let member = config.member;
         let answers = |at: &usize| {
             let machine = &self.nodes[*at];
             machine.is_up() && machine.config.cluster == cluster && self.is_linked(node, *at)
@@ -121,8 +124,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Returns whether the backup lets the attempt go on.
     fn compare_with_backup(&mut self, node: usize, attempt: &mut Attempt) -> bool {
         let Some(view) = self.nodes[node].view.clone() else { return false };
-        let (own, owner) =
-            ((view.facts().timeline, view.kv().revision().get()), self.owner_of(node));
+        let own = (view.facts().timeline, view.kv().revision().get());
+        let owner = self.owner_of(node);
         let now_ms = self.backups.time_of_day_ms(self.now(), node);
         let Ok(mut inventory) = self.backups.inventory() else { return false };
         let verdict = attempt.check_backup(Ok(&inventory), own, &owner, now_ms);
@@ -157,7 +160,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let has_one_history = self.crossed.is_none();
         let held =
             if has_one_history { self.commits.last_held(&self.nodes[node]) } else { LogIndex(0) };
-        let (hard_state, entries) = (Some(additions.hard_state), additions.entries);
+        let hard_state = Some(additions.hard_state);
+        let entries = additions.entries;
         let member = &mut self.nodes[node];
         member.write_offline(Persist { number: 1, hard_state, entries, snapshot: None }, None);
         member.host.files.marker = None;
@@ -186,9 +190,13 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
         }
         self.commits.cut_after(held);
-        (self.cluster, self.member_list) = (self.nodes[node].config.cluster, members);
-        (self.crossed, self.is_excused, self.needs_remedy) = (None, false, false);
-        (self.has_risked_quorum, self.has_restored) = (false, false);
+        self.cluster = self.nodes[node].config.cluster;
+        self.member_list = members;
+        self.crossed = None;
+        self.is_excused = false;
+        self.needs_remedy = false;
+        self.has_risked_quorum = false;
+        self.has_restored = false;
         self.losses.clear();
         self.unknown_to_survivor.clear();
         self.clients.operator.unconfirmed.clear();

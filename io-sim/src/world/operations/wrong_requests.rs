@@ -20,7 +20,8 @@ const NOWHERE: &str = "http://nobody:2380";
 pub(crate) fn draw(view: &View, call: u64, rng: &mut Rng) -> Option<Request> {
     let members = &view.facts().members;
     let mut pick = || members.get(rng.below(members.len().max(1) as u64) as usize);
-    let (one, other) = (pick()?, pick()?);
+    let one = pick()?;
+    let other = pick()?;
     let has_users = view.facts().auth.auth_store.is_enabled();
     let update = |id, peer_ur_ls| Request::MemberUpdate(pb::MemberUpdateRequest { id, peer_ur_ls });
     // A removed member is as unknown as one that never was.

@@ -23,7 +23,8 @@ impl Schedule {
         // Members must learn of their free space after each start.
         self.plan.shape.upkeep_ms = UPKEEP_MS;
         for at in draw_times(15 * SECOND, &self.plan.shape, rng) {
-            let (node, rest) = (rng.below(self.plan.shape.nodes), rng.between(4, 25) * SECOND);
+            let node = rng.below(self.plan.shape.nodes);
+            let rest = rng.between(4, 25) * SECOND;
             let fault = *rng.pick(&[
                 Fault::FillDisk { node, rest },
                 Fault::HangDisk { node, rest },
@@ -49,8 +50,10 @@ impl Schedule {
         let rest = *rng.pick(&[10, 1_000, 8_000]) * MILLISECOND;
         let chance = per_mille(*rng.pick(&[0, 300])).into();
         self.setup.push(Setup::RestoreFrom { rest, chance });
-        let (machines, end) = (self.plan.machines() as u64, self.plan.healing());
-        let (last, at) = (rng.below(self.plan.shape.nodes), rng.between(end / 3, end / 2));
+        let machines = self.plan.machines() as u64;
+        let end = self.plan.healing();
+        let last = rng.below(self.plan.shape.nodes);
+        let at = rng.between(end / 3, end / 2);
         let all_but_last = (0..machines).filter(|node| *node != last);
         let last_machine = match rng.below(12) {
             // It is down with the last data, or its disk is away for a while, or that is lost, too.

@@ -72,7 +72,8 @@ fn draw_rest(rng: &mut Rng) -> u64 {
 
 /// A fault of this kind and those that go with it, each with its delay.
 fn draw_fault(kind: Fault, nodes: u64, rng: &mut Rng) -> Vec<(u64, Fault)> {
-    let (node, rest) = (rng.below(nodes), draw_rest(rng));
+    let node = rng.below(nodes);
+    let rest = draw_rest(rng);
     draw_fault_of(kind, node, nodes, rest, rng)
 }
 
@@ -86,8 +87,10 @@ pub(super) fn draw_fault_of(
 ) -> Vec<(u64, Fault)> {
     let outputs_max = 1 << rng.below(6);
     let outputs = rng.below(outputs_max);
-    let (frozen, way) = (rng.flag(), *rng.pick(Direction::ALL) as u64);
-    let (from, to) = (node, (node + 1 + rng.below(nodes.max(2) - 1)) % nodes);
+    let frozen = rng.flag();
+    let way = *rng.pick(Direction::ALL) as u64;
+    let from = node;
+    let to = (node + 1 + rng.below(nodes.max(2) - 1)) % nodes;
     let shortage = rng.between(10, 8_000) * MILLISECOND;
     let fault = match kind {
         Crash { .. } => Crash { node, outputs, rest },
@@ -117,7 +120,8 @@ pub(super) fn draw_fault_of(
         }
         ReplaceDisk { .. } => return draw_replaced_disk(node, nodes, rest, rng),
         LoseRows { .. } => {
-            let (table, how) = (*rng.pick(&Table::ALL) as u64, *rng.pick(LostRows::ALL) as u64);
+            let table = *rng.pick(&Table::ALL) as u64;
+            let how = *rng.pick(LostRows::ALL) as u64;
             LoseRows { node, table, how, share: *rng.pick(&[1, 10, 100, 500]), rest }
         }
         FillDisk { .. } => FillDisk { node, rest: shortage },
@@ -148,7 +152,8 @@ pub(super) fn cuts_of_one(node: u64, nodes: u64, rest: u64) -> [Fault; 3] {
 }
 
 fn draw_partition(node: u64, nodes: u64, rest: u64, rng: &mut Rng) -> Vec<(u64, Fault)> {
-    let (one, half) = (1 << node, rng.below(others(0, nodes)));
+    let one = 1 << node;
+    let half = rng.below(others(0, nodes));
     if rng.one_in(6) {
         let flap = (rest / 10).max(MILLISECOND);
         return (0..5).map(|n| (2 * n * flap, cut_off(one, nodes, flap))).collect();
@@ -178,7 +183,8 @@ fn draw_replaced_disk(node: u64, nodes: u64, rest: u64, rng: &mut Rng) -> Vec<(u
     let after = rng.between(1_000, 8_000) * MILLISECOND;
     let behind: Vec<u64> = (1..=nodes / 2).map(|n| (node + n) % nodes).collect();
     let set = behind.iter().map(|node| 1 << node).sum();
-    let (mut at, mut all) = (0, Vec::new());
+    let mut at = 0;
+    let mut all = Vec::new();
     // One of those behind led, and still believes that it leads, because its clock stood still.
     if let Some(&leader) = behind.first().filter(|_| rng.one_in(2)) {
         all.push((at, MoveLeader { node: leader }));
@@ -205,7 +211,8 @@ fn draw_mistakes(plan: &Plan, rng: &mut Rng) -> Vec<TimedFault> {
     let fault = |(at, mistake): (u64, Replacement)| {
         // The first member is the one whose flags can found a cluster.
         let node = if rng.one_in(3) { 0 } else { rng.below(plan.machines() as u64) };
-        let (orderly, rest) = (rng.flag(), rng.between(100, 2_000) * MILLISECOND);
+        let orderly = rng.flag();
+        let rest = rng.between(100, 2_000) * MILLISECOND;
         TimedFault { at, fault: ReplaceDisk { node, existing: mistake as u64, orderly, rest } }
     };
     mistakes.into_iter().filter(|(at, _)| *at < plan.healing()).map(fault).collect()

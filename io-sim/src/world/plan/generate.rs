@@ -247,10 +247,12 @@ pub(super) fn draw_auth_changes(shape: &Shape, rng: &mut Rng) -> Vec<TimedAuthCh
 
 fn draw_auth_change(kind: AuthChange, shape: &Shape, rng: &mut Rng) -> AuthChange {
     use AuthChange::*;
-    let (user, role) = (rng.between(1, shape.users), rng.between(1, ROLES));
+    let user = rng.between(1, shape.users);
+    let role = rng.between(1, ROLES);
     // Few distinct ranges, so that a forbidden range was often permitted before, or is next to one
     // that is.
-    let (key, span) = (10 * rng.below(shape.keys.div_ceil(10)), *rng.pick(&[10, 10, 20, SPAN_ALL]));
+    let key = 10 * rng.below(shape.keys.div_ceil(10));
+    let span = *rng.pick(&[10, 10, 20, SPAN_ALL]);
     let access = *rng.pick(&[Type::Read, Type::Write, Type::Readwrite]);
     match kind {
         Enable {} | Disable {} => kind,

@@ -60,7 +60,8 @@ pub(crate) fn backup(plan: &Plan) -> (Vec<Setup>, Rng) {
             true => *rng.pick(&[-HOUR_MS, HOUR_MS]),
             false => rng.below(6_000).cast_signed() - 3_000,
         };
-        let (error_ms, behind) = (error.unsigned_abs(), u64::from(error < 0));
+        let error_ms = error.unsigned_abs();
+        let behind = u64::from(error < 0);
         setup.push(Setup::TimeOfDay { node, error_ms, behind });
     }
     for _ in 0..rng.below(3) {

@@ -136,7 +136,8 @@ impl Schedule {
     }
 
     fn add_repeated_fault(&mut self, target: Target, rng: &mut Rng) {
-        let (nodes, machines) = (self.plan.shape.nodes, self.plan.machines() as u64);
+        let nodes = self.plan.shape.nodes;
+        let machines = self.plan.machines() as u64;
         let victim = rng.below(nodes);
         if target == Target::Preferred {
             self.prefer(victim);
@@ -157,7 +158,8 @@ impl Schedule {
             _ => *rng.pick(&GAP_TENTHS) * tenth,
         };
         // The period is no multiple of the members' timers, so that it meets each of their phases.
-        let (first, period) = (draw_start(plan, rng).max(gap), rest + gap + rng.below(tenth));
+        let first = draw_start(plan, rng).max(gap);
+        let period = rest + gap + rng.below(tenth);
         // Some faults stop early, because a back-off must also end.
         let rounds = if rng.one_in(5) { 5 } else { u64::MAX };
         let rounds = rounds.min(plan.healing().saturating_sub(first).div_ceil(period));
@@ -193,9 +195,11 @@ impl Schedule {
     /// One fault lasts for 10 to 60 seconds, at a minority that often includes the leader.
     fn add_lasting_fault(&mut self, rng: &mut Rng) {
         let plan = &mut self.plan;
-        let (nodes, machines) = (plan.shape.nodes, plan.machines() as u64);
-        let (kind, victim, start) =
-            (draw_lasting_kind(rng), rng.below(nodes), draw_start(plan, rng));
+        let nodes = plan.shape.nodes;
+        let machines = plan.machines() as u64;
+        let kind = draw_lasting_kind(rng);
+        let victim = rng.below(nodes);
+        let start = draw_start(plan, rng);
         if rng.one_in(3) {
             plan.add_fault(start, MoveLeader { node: victim });
         }
@@ -211,8 +215,10 @@ impl Schedule {
     /// that disk, because the longest syncs of [`SlowDisk`] would count as a disk that hangs.
     fn add_slow_leader(&mut self, rng: &mut Rng) {
         let plan = &mut self.plan;
-        let (node, timeout) = (rng.below(plan.shape.nodes), plan.shape.election_ms * MILLISECOND);
-        let (times, rest) = (draw_start(plan, rng)..plan.healing(), timeout / 5);
+        let node = rng.below(plan.shape.nodes);
+        let timeout = plan.shape.election_ms * MILLISECOND;
+        let times = draw_start(plan, rng)..plan.healing();
+        let rest = timeout / 5;
         for at in times.clone().step_by(rest as usize) {
             plan.add_fault(at, StallDisk { node, rest });
         }

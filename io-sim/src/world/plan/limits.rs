@@ -27,11 +27,13 @@ impl Schedule {
             self.plan.shape.users = USERS;
             self.plan.auth_changes = draw_auth_changes(&self.plan.shape, rng);
         }
-        let (shape, end) = (self.plan.shape, self.plan.healing());
+        let shape = self.plan.shape;
+        let end = self.plan.healing();
         let mut times = draw_times(*rng.pick(&[1, 2, 5]) * SECOND, &shape, rng);
         times.push(rng.below(end / 2));
         for at in times {
-            let (name, until) = (rng.below(NAMES), at + rng.between(SECOND, 15 * SECOND));
+            let name = rng.below(NAMES);
+            let until = at + rng.between(SECOND, 15 * SECOND);
             self.setup.push(draw_limit(at, name, shape.users, rng));
             self.setup.extend((until < end).then_some(Setup::RemoveLimit { at: until, name }));
         }
@@ -50,7 +52,8 @@ impl Schedule {
 
     /// A machine begins with that release or goes back to it, and is upgraded later.
     fn add_release_without_limits(&mut self, rng: &mut Rng) {
-        let (node, end) = (rng.below(self.plan.shape.nodes), self.plan.healing());
+        let node = rng.below(self.plan.shape.nodes);
+        let end = self.plan.healing();
         let from = rng.flag() * rng.below(end);
         let until = from + rng.below(end / 2);
         self.setup.push(Setup::WithoutLimits { node, from, until });
@@ -69,7 +72,9 @@ fn draw_limit(at: u64, name: u64, users: u64, rng: &mut Rng) -> Setup {
         Bound::BytesPerSecond => &[30, 100, 1_000, 5_000],
         Bound::Watches | Bound::Leases => &[0, 1, 2, 4],
     });
-    let (mut user, mut network_bits, mut prefix_bytes) = (0, 0, 0);
+    let mut user = 0;
+    let mut network_bits = 0;
+    let mut prefix_bytes = 0;
     if bound != Bound::StoredBytes {
         user = if users > 0 { sometimes(2, &[1, 2], rng) } else { 0 };
         network_bits = sometimes(2, &[24, 31, 32], rng);
@@ -77,6 +82,7 @@ fn draw_limit(at: u64, name: u64, users: u64, rng: &mut Rng) -> Setup {
     if user + network_bits == 0 || rng.one_in(4) {
         prefix_bytes = *rng.pick(&[1, 1, 5, 6]);
     }
-    let (bound, is_report_only) = (bound as u64, sometimes(5, &[YES], rng));
+    let bound = bound as u64;
+    let is_report_only = sometimes(5, &[YES], rng);
     Setup::SetLimit { at, name, user, network_bits, prefix_bytes, bound, most, is_report_only }
 }

@@ -33,7 +33,8 @@ pub(super) fn draw(shape: &Shape, is_unusual: bool, rng: &mut Rng) -> Vec<TimedC
         load.add_compactions(at);
     }
     for at in every(shape.burst_every_ms, shape) {
-        let (count, ttl) = (load.rng.between(5, 30), load.rng.between(1, shape.lease_ttl.min(4)));
+        let count = load.rng.between(5, 30);
+        let ttl = load.rng.between(1, shape.lease_ttl.min(4));
         load.add_leases(at, count, ttl, 3);
     }
     if is_unusual {
@@ -44,7 +45,8 @@ pub(super) fn draw(shape: &Shape, is_unusual: bool, rng: &mut Rng) -> Vec<TimedC
 }
 
 fn every(ms: u64, shape: &Shape) -> impl Iterator<Item = u64> {
-    let (step, end) = (ms * MILLISECOND, shape.seconds * SECOND);
+    let step = ms * MILLISECOND;
+    let end = shape.seconds * SECOND;
     (1..).map(move |n| n * step).take_while(move |at| step > 0 && *at < end)
 }
 
@@ -98,7 +100,8 @@ impl Load<'_> {
     fn add_unusual_calls(&mut self) {
         let Shape { nodes, seconds, keys, lease_ttl, .. } = *self.shape;
         if self.rng.one_in(2) {
-            let (width, depth) = (*self.rng.pick(&[2, 4, 16, 60]), *self.rng.pick(&[0, 1, 3, 12]));
+            let width = *self.rng.pick(&[2, 4, 16, 60]);
+            let depth = *self.rng.pick(&[0, 1, 3, 12]);
             self.add_every(SECOND / 10, |rng| Compose { dice: rng.below(DICE), width, depth });
         }
         if self.rng.one_in(2) {
@@ -115,7 +118,8 @@ impl Load<'_> {
             });
         }
         if self.rng.one_in(8) {
-            let (at, ttl) = (self.rng.below(seconds * SECOND), self.rng.between(1, lease_ttl));
+            let at = self.rng.below(seconds * SECOND);
+            let ttl = self.rng.between(1, lease_ttl);
             let count = *self.rng.pick(&[100, 300, 700]);
             self.add_leases(at, count, ttl, 1);
         }
@@ -140,7 +144,8 @@ impl Load<'_> {
     /// Thousands of keys behind the usual ones, and calls on many of them at once.
     fn add_many_keys(&mut self) {
         let ops_max = Config::default().txn_ops_max as u64;
-        let (first, last) = (self.shape.keys, *self.rng.pick(&[256, 256, 512, 1_024, 8_192]));
+        let first = self.shape.keys;
+        let last = *self.rng.pick(&[256, 256, 512, 1_024, 8_192]);
         let bytes = *self.rng.pick(&[0, 0, 100, 1_000]);
         // Enough to put each of them four times.
         self.add_every(self.shape.seconds * SECOND / (4 * last / ops_max), |rng| {
@@ -207,7 +212,8 @@ fn draw_put_flags(rng: &mut Rng) -> u64 {
 }
 
 fn draw_txn(key: u64, shape: &Shape, rng: &mut Rng) -> ClientCall {
-    let (guard, other) = (*rng.pick(Guard::ALL) as u64, rng.below(shape.keys));
+    let guard = *rng.pick(Guard::ALL) as u64;
+    let other = rng.below(shape.keys);
     if rng.one_in(4) {
         let flags = draw_bits(2, &[SERIALIZABLE], rng);
         return Read { key, guard, other, back: draw_back(rng), flags };

@@ -78,7 +78,8 @@ impl Schedule {
     /// A founder loses its disk right after its first acknowledgement, while another is cut off.
     fn empty_founder(&mut self, rng: &mut Rng) {
         self.setup.push(Setup::EmptyFounder { rest: draw_restart(rng) });
-        let (one, rest) = (1 << rng.below(self.plan.shape.nodes), rng.between(3, 8) * SECOND);
+        let one = 1 << rng.below(self.plan.shape.nodes);
+        let rest = rng.between(3, 8) * SECOND;
         let others = ((1 << self.plan.machines()) - 1) & !one;
         let fault = Fault::Cut { from: one, to: others, both: YES, rest };
         self.plan.faults.insert(0, TimedFault { at: 0, fault });
@@ -100,7 +101,8 @@ impl Schedule {
         plan.faults.retain(|_| rng.one_in(kept_one_in));
         plan.member_changes.retain(|_| rng.one_in(2 * kept_one_in));
 
-        let (nodes, end) = (plan.shape.nodes, plan.healing());
+        let nodes = plan.shape.nodes;
+        let end = plan.healing();
         let has_successor = nodes <= 3 && rng.one_in(12);
         let spares = if has_successor { nodes } else { *rng.pick(&[0, 1, 1, 2, 2]) };
         let spares = if nodes == 1 { 2 } else { spares.min(MACHINES_MAX.saturating_sub(nodes)) };
@@ -147,9 +149,12 @@ impl Schedule {
 
     /// Adds things that matter only if they come together, which they seldom do by chance.
     fn add_coincidence(&mut self, rng: &mut Rng) {
-        let (nodes, machines) = (self.plan.shape.nodes, self.plan.machines() as u64);
-        let (end, setup) = (self.plan.healing(), &mut self.setup);
-        let (at, long) = (rng.between(end / 4, end / 2), end / 3);
+        let nodes = self.plan.shape.nodes;
+        let machines = self.plan.machines() as u64;
+        let end = self.plan.healing();
+        let setup = &mut self.setup;
+        let at = rng.between(end / 4, end / 2);
+        let long = end / 3;
         match rng.below(12) {
             // The only voter is rolled back to before its cluster grew.
             0..8 if nodes == 1 => setup.extend([

@@ -513,7 +513,8 @@ impl Schedule {
         if !text.lines().any(|line| line.trim() == OWN_TITLE) {
             return Plan::read(text).map(Self::from);
         }
-        let (mut setup, mut rest) = (Vec::new(), Vec::new());
+        let mut setup = Vec::new();
+        let mut rest = Vec::new();
         for (line, text) in (1..).zip(text.lines()) {
             // The plan's lines keep their numbers.
             rest.push(match text.split_whitespace().collect::<Vec<_>>()[..] {
@@ -540,7 +541,8 @@ mod tests {
 
     #[test]
     fn schedules_of_all_sizes_and_setups_round_trip() {
-        let (mut words, mut sizes) = (BTreeSet::new(), BTreeSet::new());
+        let mut words = BTreeSet::new();
+        let mut sizes = BTreeSet::new();
         for seed in 0..500 {
             let schedule = Schedule::draw(seed, None, Some(8));
             words.extend(schedule.setup.iter().map(Setup::word));
@@ -577,7 +579,8 @@ mod tests {
         assert_eq!(Schedule::read(&plan.write()), Ok(plan.clone().into()));
         let text = Schedule::new(plan, Vec::new()).write();
         assert_eq!(Schedule::read(&text).unwrap().setup, []);
-        let (line, what) = (text.lines().count() + 1, "this setup is written as `locks`".into());
+        let line = text.lines().count() + 1;
+        let what = "this setup is written as `locks`".into();
         assert_eq!(Schedule::read(&(text + "setup locks 1")), Err(PlanError { line, what }));
     }
 }

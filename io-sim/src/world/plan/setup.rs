@@ -122,7 +122,8 @@ impl Schedule {
     fn add_differing_member(&mut self, rng: &mut Rng) {
         let Self { plan, setup } = self;
         let nodes = plan.shape.nodes;
-        let (node, at) = (rng.below(nodes), rng.below(plan.healing()));
+        let node = rng.below(nodes);
+        let at = rng.below(plan.healing());
         let has_majority = nodes > 1 && nodes % 2 == 1 && plan.member_changes.is_empty();
         if setup.iter().any(|it| matches!(it, Setup::FromEtcd { .. })) {
             if rng.one_in(2) {
@@ -150,7 +151,10 @@ impl Schedule {
         self.setup.extend([Setup::EtcdStandIn { node }, Setup::EtcdCutOff {}]);
         let end = self.plan.healing();
         let Plan { shape, faults, fault_profile: profile, client_calls, .. } = &mut self.plan;
-        (profile.drop, profile.reset, profile.slow, profile.misdeliver) = (0, 0, 0, 0);
+        profile.drop = 0;
+        profile.reset = 0;
+        profile.slow = 0;
+        profile.misdeliver = 0;
         profile.peer_us = profile.peer_us.min(1_000);
         faults.retain(|it| it.at >= (2 * FIRST_CUT_AT).min(end / 2));
         let client_call = ClientCall::Grant { ttl: 2, id: NEW_ID };
@@ -182,7 +186,9 @@ impl Schedule {
             }
         }
         for _ in 0..rng.between(0, 2) {
-            let (at, seconds, is_back) = (rng.below(end), *rng.pick(&[2, 8, 20, 600]), rng.flag());
+            let at = rng.below(end);
+            let seconds = *rng.pick(&[2, 8, 20, 600]);
+            let is_back = rng.flag();
             // Each machine is corrected at its own time, so one of them leads then.
             let jump = |node| Setup::TimeJump { node, at: at + node * SECOND, seconds, is_back };
             self.setup.extend((0..self.plan.shape.nodes).map(jump));
@@ -203,7 +209,8 @@ impl Schedule {
         let (heartbeat_ms, election_ms) = *rng.pick(&TIMINGS);
         // etcd's rule for tuning: an election timeout is at least ten round trips.
         if rng.one_in(4) && 1_000 * election_ms >= 10 * 2 * fault_profile.peer_us {
-            (shape.heartbeat_ms, shape.election_ms) = (heartbeat_ms, election_ms);
+            shape.heartbeat_ms = heartbeat_ms;
+            shape.election_ms = election_ms;
         }
         let node = rng.below(shape.nodes);
         // Without this tight limit, members look at their revision only every five minutes.

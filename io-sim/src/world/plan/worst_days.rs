@@ -56,7 +56,8 @@ impl Schedule {
         if !self.setup.iter().any(|it| matches!(it, Setup::Backup { .. })) {
             self.setup.push(Setup::Backup { retention: 7_200, segment_bytes: 8 << 10 });
         }
-        let (node, at) = (rng.below(self.plan.shape.nodes), rng.between(before / 2, before));
+        let node = rng.below(self.plan.shape.nodes);
+        let at = rng.between(before / 2, before);
         self.setup.push(Setup::TestCopy { node, at });
     }
 
@@ -70,7 +71,8 @@ impl Schedule {
 
     /// A minority is away, and one more voter is put back to that time. Then all start together.
     fn roll_back_voter(&mut self, at: u64, rng: &mut Rng) {
-        let (nodes, age) = (self.plan.shape.nodes, rng.between(1_000, 2_500) * MILLISECOND);
+        let nodes = self.plan.shape.nodes;
+        let age = rng.between(1_000, 2_500) * MILLISECOND;
         let first = rng.below(nodes);
         for place in 0..nodes {
             let node = (first + place) % nodes;

@@ -252,7 +252,8 @@ impl Replay<'_> {
         }
         let store = segment.checkpoint(&mut self.substitutes)?;
         let mut opening = Opening::new(begin.config.clone().into(), &store);
-        (opening.now, opening.unix_ms) = (Time(begin.now), begin.unix_ms);
+        opening.now = Time(begin.now);
+        opening.unix_ms = begin.unix_ms;
         opening.is_exact = begin.reason() == Reason::Started
             || running.as_ref().is_some_and(ReplayedMember::is_exact);
         self.observer.open(&opening);

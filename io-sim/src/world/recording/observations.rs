@@ -58,7 +58,8 @@ impl Observations {
                 Observation::StreamOpened { client: WATCHER, stream, member, user: None }
             }
             StateInput::StreamMessage { stream, message, .. } => {
-                let (stream, message) = (*self.streams.get(stream)?, message.clone());
+                let stream = *self.streams.get(stream)?;
+                let message = message.clone();
                 Observation::StreamSent { client: WATCHER, stream, message }
             }
             StateInput::StreamClosed { stream } => {

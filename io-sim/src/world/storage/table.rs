@@ -65,8 +65,9 @@ impl Content {
     }
 
     /// Removes rows of a table, or of all tables but `meta` if `table` is `meta`, and returns their
-    /// number. `how` and `share` are those of [`Fault::LoseRows`](crate::world::plan::Fault::LoseRows). An
-    /// empty table is replaced by the next one.
+    /// number. `how` and `share` are those of
+    /// [`Fault::LoseRows`](crate::world::plan::Fault::LoseRows). An empty table is replaced by the
+    /// next one.
     pub(crate) fn lose(&mut self, table: u64, how: u64, share: u64) -> usize {
         let is_filled = |table: &Table| *table != Table::Meta && !self.rows_of(*table).is_empty();
         let chosen: Vec<Table> = match Table::ALL[table as usize % Table::ALL.len()] {
@@ -272,7 +273,8 @@ mod tests {
             .into_iter()
             .flat_map(|table| (0..100_u8).map(move |key| (table, key)))
         {
-            let (key, value) = (Bytes::copy_from_slice(&[key]), Some(Bytes::new()));
+            let key = Bytes::copy_from_slice(&[key]);
+            let value = Some(Bytes::new());
             content.apply(&[Write { table, key, value }]);
         }
         let left = |table: Table, how, share| {
@@ -299,7 +301,8 @@ mod tests {
     fn copying_a_snapshot_copies_every_table() {
         let mut content = Content::default();
         for table in Table::ALL {
-            let (key, value) = (Bytes::from_static(b"k"), Some(Bytes::from(table.name())));
+            let key = Bytes::from_static(b"k");
+            let value = Some(Bytes::from(table.name()));
             content.apply(&[Write { table, key, value }]);
         }
         let copy = Content::copied(&content).unwrap();

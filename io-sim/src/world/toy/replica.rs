@@ -95,7 +95,10 @@ impl Replica {
     }
 
     fn message(&self, to: MemberId, kind: Kind) -> Box<raftpb::Message> {
-        let (to, from, commit, r#type) = (to.0, self.me.0, self.commit, kind.into());
+        let to = to.0;
+        let from = self.me.0;
+        let commit = self.commit;
+        let r#type = kind.into();
         Box::new(raftpb::Message { r#type, to, from, term: TERM, commit, ..<_>::default() })
     }
 
@@ -179,7 +182,8 @@ impl Replica {
         if message.index > self.last() {
             let index = self.last();
             return self.send(self.leader(), Kind::MsgAppResp, |reply| {
-                (reply.index, reply.reject) = (index, true);
+                reply.index = index;
+                reply.reject = true;
             });
         }
         let last = self.last();
@@ -217,7 +221,8 @@ impl Replica {
         }
         self.metadata = snapshot_metadata(meta.index);
         self.entries.clear();
-        (self.commit, self.handed) = (meta.index, meta.index);
+        self.commit = meta.index;
+        self.handed = meta.index;
         let metadata = self.metadata.clone();
         self.persist(Vec::new(), Some(metadata));
     }

@@ -124,7 +124,8 @@ impl State {
     fn apply(&mut self, entry: &Entry) {
         assert_eq!(entry.index.0, self.applied + 1, "entries come in order, once");
         assert!(self.planted != Planted::Panic || entry.index.0 != 100, "one too many");
-        (self.applied, self.term) = (entry.index.0, entry.term.0);
+        self.applied = entry.index.0;
+        self.term = entry.term.0;
         let request = pb::InternalRaftRequest::decode(entry.data.clone()).ok();
         let id = request.as_ref().map_or(0, |request| request.id);
         match request.and_then(|request| request.put) {
@@ -205,7 +206,8 @@ impl State {
         let create = match message.request_union {
             Some(RequestUnion::CreateRequest(create)) if open.is_none() => create,
             Some(RequestUnion::CreateRequest(_)) => {
-                let (created, canceled) = (true, true);
+                let created = true;
+                let canceled = true;
                 return answer(pb::WatchResponse { created, canceled, ..Default::default() });
             }
             Some(RequestUnion::ProgressRequest(_)) if open.is_some() => {
@@ -267,7 +269,8 @@ impl Machine for State {
                 }
             }
             StateInput::FromReplica(ToState::TakeSnapshot) => {
-                let (index, snapshot) = (self.snapshot.0, self.snapshot.1.clone().into());
+                let index = self.snapshot.0;
+                let snapshot = self.snapshot.1.clone().into();
                 self.tell_replica(ToReplica::SnapshotTaken {
                     metadata: snapshot_metadata(index),
                     snapshot,

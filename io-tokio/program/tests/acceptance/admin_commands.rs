@@ -293,9 +293,11 @@ fn admin_commands_print_the_same_as_with_etcd() {
     let mut etcd = Fixture::start(&etcd_program);
     let mut ours = Fixture::start(&support::program());
     let_pass(CONNECTED_FOR);
-    let (mut differences, mut served) = (Vec::new(), 0);
+    let mut differences = Vec::new();
+    let mut served = 0;
     for &step in SCRIPT {
-        let (theirs, own) = (etcd.run(step), ours.run(step));
+        let theirs = etcd.run(step);
+        let own = ours.run(step);
         served += usize::from(theirs.contains("Some(0)"));
         if theirs != own {
             differences.push(format!("$ etcdctl {}\netcd: {theirs}\nours: {own}\n", step.0));
@@ -320,7 +322,8 @@ fn every_flag_of_etcd_is_known() {
     // Flags that etcd's help text still lists, but its parser does not accept.
     const GONE: [&str; 2] = ["discovery", "discovery-proxy"];
     let etcd_program = reference_etcd::find();
-    let (theirs, ours) = (flags(&etcd_program), flags(&support::program()));
+    let theirs = flags(&etcd_program);
+    let ours = flags(&support::program());
     let unknown: Vec<_> =
         theirs.difference(&ours).filter(|name| !GONE.contains(&name.as_str())).collect();
     assert!(unknown.is_empty(), "{unknown:?}");

@@ -67,7 +67,8 @@ fn give(folder: &Path, owner: u32) {
 fn stopped_member_is_adopted_in_place() {
     let mut cluster = etcd(1);
     let client = BlockingClient::new(cluster.members[0].client);
-    let (before, members) = (client.contents(), client.members());
+    let before = client.contents();
+    let members = client.members();
     let data_dir = text(&cluster.members[0].data_dir).to_owned();
     let (_, error_output) = Tool::ours().fail(&["adopt", &data_dir, "--timeout=100ms"]);
     assert!(error_output.contains("in use by another process"), "{error_output}");
@@ -101,11 +102,13 @@ fn entries_that_only_the_log_has_are_adopted() {
     // etcd would otherwise commit its database every 100 ms, perhaps just before the kill.
     let mut cluster = etcd_with(1, &["--backend-batch-interval=1h"]);
     let client = BlockingClient::new(cluster.members[0].client);
-    let (before, members) = (client.contents(), client.members());
+    let before = client.contents();
+    let members = client.members();
     (0..20).for_each(|number| client.put(&format!("late/{number}")));
     cluster.members[0].kill();
 
-    let (from, to) = (cluster.members[0].data_dir.clone(), cluster.dir().join("adopted"));
+    let from = cluster.members[0].data_dir.clone();
+    let to = cluster.dir().join("adopted");
     let wal = cluster.dir().join("log");
     fs::rename(from.join("member/wal"), &wal).expect("a free name");
     let original = read_all(&from);
@@ -139,7 +142,8 @@ fn three_member_cluster_is_adopted() {
     let mut cluster = etcd_with(3, &["--election-timeout=3000"]);
     let clients: Vec<BlockingClient> =
         cluster.members.iter().map(|m| BlockingClient::new(m.client)).collect();
-    let (before, members) = (clients[0].contents(), clients[0].members());
+    let before = clients[0].contents();
+    let members = clients[0].members();
     (0..20).for_each(|number| clients[1].put(&format!("late/{number}")));
     cluster.members[0].stop();
     cluster.members[1].kill();

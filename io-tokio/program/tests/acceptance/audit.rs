@@ -63,7 +63,8 @@ fn stop_and_read(cluster: &mut Cluster) -> Vec<Value> {
 fn read_long_keys(cluster: &Cluster, calls: usize) {
     let range = pb::RangeRequest { key: vec![1; 300].into(), ..Default::default() };
     let success = vec![pb::RequestOp { request: Some(Request::RequestRange(range)) }; 20];
-    let (api, txn) = (cluster.members[0].api(), pb::TxnRequest { success, ..Default::default() });
+    let api = cluster.members[0].api();
+    let txn = pb::TxnRequest { success, ..Default::default() };
     for _ in 0..calls {
         api.answer(api.kv().txn(txn.clone())).unwrap();
     }
@@ -103,7 +104,8 @@ fn changes_of_users_are_recorded_without_passwords() {
 #[test]
 fn changes_of_members_are_recorded_as_call_and_as_effect() {
     let mut cluster = start(&[]);
-    let (ctl, url) = (Ctl::find(&cluster), cluster.prepare_joiner(2).peer_url());
+    let ctl = Ctl::find(&cluster);
+    let url = cluster.prepare_joiner(2).peer_url();
     let has = |call| fs::read_to_string(path(&cluster)).unwrap().contains(call);
     let added = ctl.json(&["member", "add", "m2", "--learner", "--peer-urls", &url]);
     let id = format!("{:x}", added["member"]["ID"].as_u64().unwrap());
@@ -126,7 +128,8 @@ fn changes_of_members_are_recorded_as_call_and_as_effect() {
 fn only_keys_below_chosen_prefixes_are_recorded() {
     let mut cluster =
         start(&["--audit-write-prefix=a/", "--audit-write-prefix=b/,c/", "--audit-read-prefix=r/"]);
-    let (ctl, api) = (Ctl::find(&cluster), cluster.members[0].api());
+    let ctl = Ctl::find(&cluster);
+    let api = cluster.members[0].api();
     ctl.run(&["put", "a/é\n\u{1b}", "value"]);
     ctl.run(&["put", "r/1", "value"]);
     ctl.run(&["get", "a/1"]);
@@ -161,7 +164,8 @@ fn only_keys_below_chosen_prefixes_are_recorded() {
 #[test]
 fn deletions_and_ended_leases_list_the_keys_that_they_removed() {
     let mut cluster = start(&["--audit-write-prefix=a/"]);
-    let (ctl, api) = (Ctl::find(&cluster), cluster.members[0].api());
+    let ctl = Ctl::find(&cluster);
+    let api = cluster.members[0].api();
     let name = |number| format!("a/{number:03}");
     api.put_each((0..300).map(name).chain(["b".to_owned()]).map(|key| (key, Vec::new())));
     ctl.run(&["del", "a", "--from-key"]);
@@ -197,7 +201,8 @@ fn deletions_and_ended_leases_list_the_keys_that_they_removed() {
 fn member_records_deletions_through_others_but_none_from_before_it_joined() {
     require_quorate();
     let cluster = Cluster::start_steady(1, &[]);
-    let (ctl, mut joiner) = (Ctl::find(&cluster), cluster.prepare_joiner(2));
+    let ctl = Ctl::find(&cluster);
+    let mut joiner = cluster.prepare_joiner(2);
     let put_and_delete = |key| [ctl.run(&["put", key, "value"]), ctl.run(&["del", key])];
     put_and_delete("before");
     ctl.run(&["member", "add", &joiner.name, "--learner", "--peer-urls", &joiner.peer_url()]);
@@ -219,7 +224,8 @@ fn member_records_deletions_through_others_but_none_from_before_it_joined() {
 #[test]
 fn maintenance_is_recorded_but_not_its_queries() {
     let mut cluster = start(&[]);
-    let (ctl, api) = (Ctl::find(&cluster), cluster.members[0].api());
+    let ctl = Ctl::find(&cluster);
+    let api = cluster.members[0].api();
     let id = api.status().unwrap().leader;
     api.downgrade(DowngradeAction::Validate, "3.6").unwrap();
     api.downgrade(DowngradeAction::Cancel, "").unwrap();
@@ -245,7 +251,8 @@ fn maintenance_is_recorded_but_not_its_queries() {
 #[test]
 fn standard_output_may_be_a_socket() {
     let mut cluster = prepare(&[]);
-    let (ctl, link) = (Ctl::find(&cluster), path(&cluster));
+    let ctl = Ctl::find(&cluster);
+    let link = path(&cluster);
     symlink("/dev/stdout", &link).unwrap();
     for name in ["stdout", "/dev/stdout", link.to_str().unwrap()] {
         let (journal, stdout) = UnixStream::pair().unwrap();
@@ -316,7 +323,8 @@ fn long_lines_are_cut_and_full_files_rotated() {
 fn blocked_file_drops_and_counts_reads_but_keeps_changes() {
     const CALLS: usize = 300;
     let mut cluster = prepare(&["--audit-read-prefix=*"]);
-    let (ctl, pipe) = (Ctl::find(&cluster), path(&cluster));
+    let ctl = Ctl::find(&cluster);
+    let pipe = path(&cluster);
     mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
     let opened = thread::spawn(|| File::open(pipe).unwrap());
     cluster.start_prepared();

@@ -249,8 +249,8 @@ impl<'a> Watching<'a> {
     fn start(caller: &'a Caller, member: usize, keys: &[&'static str]) -> Self {
         let create =
             |key: &&'static str| pb::WatchCreateRequest { key: (*key).into(), ..<_>::default() };
-        let (api, call) =
-            (&caller.apis[member], caller.call(creating(keys.iter().map(create).collect())));
+        let api = &caller.apis[member];
+        let call = caller.call(creating(keys.iter().map(create).collect()));
         let answers = api.wait(WatchClient::new(api.channel()).watch(call)).expect("a stream");
         Self { api, answers: answers.into_inner() }
     }

@@ -72,7 +72,8 @@ impl<T: Read + Write> Connection<T> {
             .into_iter()
             .flat_map(|it| [(it, false, 999), (it, true, 999), (it, false, 1), (it, true, 30)])
         {
-            let (name, value) = (text(b":authority", is_huffman), text(authority, is_huffman));
+            let name = text(b":authority", is_huffman);
+            let value = text(authority, is_huffman);
             let calls: [&[&[u8]]; 7] = [
                 &[b"\x01", &value, CONTENT_TYPE],
                 &[b"\x10", &name, &value, CONTENT_TYPE],

@@ -132,7 +132,8 @@ fn do_everything(served: &Benchmark) {
 
     for command in ["mixed", "txn-mixed"] {
         let (report, risen) = served.measure(&with(&[command, "--rw-ratio=3"]));
-        let (reads, writes) = (operations(&report, "read"), operations(&report, "write"));
+        let reads = operations(&report, "read");
+        let writes = operations(&report, "write");
         assert_eq!((reads + writes, risen), (300, writes), "{command}");
         assert!((190..260).contains(&reads), "{reads} reads of {command}");
     }
@@ -157,7 +158,8 @@ fn do_everything(served: &Benchmark) {
     assert_eq!((operations(&report, "keep-alive"), risen), (300, 0));
 
     let (report, risen) = served.measure(&KUBERNETES);
-    let (writes, events) = (operations(&report, "write"), operations(&report, "watch lag"));
+    let writes = operations(&report, "write");
+    let events = operations(&report, "watch lag");
     // Each node is created in one revision. Deletions have no lag, and the last writes may be late.
     assert!(writes > 0 && (300 + writes..=300 + 180).contains(&risen), "{writes}, {risen}");
     assert!((5 * writes..=6 * (risen - 300)).contains(&events), "{events} events of {writes}");
@@ -214,10 +216,12 @@ fn run_keeps_requested_duration_and_rate() {
     assert_eq!((operations(&report, "put"), risen), (51, 51));
 
     // The run fails if a slow machine completes no put in this time, but it writes its report.
-    let (before, stopwatch) = (served.revision(), Stopwatch::start());
+    let before = served.revision();
+    let stopwatch = Stopwatch::start();
     served.spawn(&["put", "--total=0", "--duration=1s", "--rate=100", "--clients=4"]).wait();
     stopwatch.assert_at_least(Duration::from_secs(1), "the end of the run");
-    let (report, risen) = (served.read_report(), served.revision() - before);
+    let report = served.read_report();
+    let risen = served.revision() - before;
     let puts = operations(&report, "put");
     assert!(puts <= 105, "{puts} at 100 a second");
     // Operations that were in flight at the end may still complete.
@@ -246,7 +250,8 @@ fn interrupted_run_still_prints_its_report() {
 #[test]
 fn run_counts_errors_and_continues_after_server_restart() {
     const RATE: u64 = 60;
-    let (mut served, stopwatch) = (Benchmark::start(None), Stopwatch::start());
+    let mut served = Benchmark::start(None);
+    let stopwatch = Stopwatch::start();
     // Some clients wait for their turn when the connection breaks, and notice it later.
     let mut running = served.spawn(&["put", "--total=0", "--clients=8", &format!("--rate={RATE}")]);
     served.wait_for_revision(20);

@@ -269,7 +269,8 @@ fn single_member_has_all_data_or_reports_the_damage() {
         }
         let revision = revision_of(&member.api());
         let expected = ask(member, revision).expect("answers");
-        let (data, root) = (member.data_dir.join("member"), member.data_dir.with_extension("kept"));
+        let data = member.data_dir.join("member");
+        let root = member.data_dir.with_extension("kept");
         member.kill();
         fs::create_dir(&root).expect("a folder");
         copy_folder(&data, &root.join("killed"));

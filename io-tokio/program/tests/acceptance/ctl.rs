@@ -77,7 +77,8 @@ impl Side {
                 named
             }
         };
-        let (lease, member) = ("0".to_owned(), String::new());
+        let lease = "0".to_owned();
+        let member = String::new();
         let names = Names::new();
         let mut side = Self { program, cluster, lease, member, names, pki, _dir: dir };
         side.read_ids();
@@ -225,7 +226,8 @@ fn compare(server: Option<&Path>, open: Open) {
             different.push(format!("{}\n  etcdctl: {expected:?}\n  ours:    {got:?}", line.text));
         }
     }
-    let (count, all) = (different.len(), table.len());
+    let count = different.len();
+    let all = table.len();
     assert!(different.is_empty(), "{count} of {all} differ:\n{}", different.join("\n"));
     eprintln!("{all} command lines, the same output");
 }

@@ -30,7 +30,8 @@ fn assert_survives_restart(cluster: &mut Cluster) {
 
 /// Writes a script that runs the server's program in a namespace with these mounts.
 pub(crate) fn with_mounts(dir: &Path, mounts: &str) -> PathBuf {
-    let (script, program) = (dir.join("mounted"), program());
+    let script = dir.join("mounted");
+    let program = program();
     let inner = format!("cd {} && {mounts} && exec \"$0\" \"$@\"", dir.display());
     let outer = format!("#!/bin/sh\nexec unshare -rm sh -c '{inner}' {program:?} \"$@\"\n");
     // A file that this process has open for writing may be inherited, and then cannot be run.
@@ -145,7 +146,8 @@ fn tools_read_a_read_only_volume() {
 fn copy_of_a_running_member_starts_in_any_order_of_files() {
     for is_reversed in [false, true] {
         let mut cluster = Cluster::start_steady(1, &[]);
-        let (copy, member) = (cluster.dir().join("copy"), &mut cluster.members[0]);
+        let copy = cluster.dir().join("copy");
+        let member = &mut cluster.members[0];
         put(member, "before");
         let mut paths = tree(&member.data_dir);
         paths.sort_by(|a, b| if is_reversed { b.cmp(a) } else { a.cmp(b) });

@@ -83,7 +83,8 @@ fn bitnamis_container_starts_restarts_and_joins_again() {
     cluster.start_all();
     change(&ctl, &["endpoint", "health"]);
     let (others, member) = cluster.members.split_at_mut(2);
-    let (ctl, member) = (ctl.at(others[0].url()), &mut member[0]);
+    let ctl = ctl.at(others[0].url());
+    let member = &mut member[0];
 
     member.stop();
     assert_eq!(look_for_membership(member), ADMITTED);
@@ -165,7 +166,8 @@ fn kubesprays_service_starts_restarts_and_joins_again() {
         member.start();
     }
     let (others, member) = cluster.members.split_at_mut(2);
-    let (ctl, member) = (ctl.at(others[0].url()), &mut member[0]);
+    let ctl = ctl.at(others[0].url());
+    let member = &mut member[0];
     member.stop();
     remove(&ctl, member);
     add(&ctl, member, &[]);

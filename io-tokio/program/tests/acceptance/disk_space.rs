@@ -85,7 +85,8 @@ fn load_like_kubernetes(api: &Api, steps: u64) {
 fn kubernetes_load_is_sized_correctly_and_idle_writes_are_bounded() {
     let steps = number_from("QUORATE_SPACE_STEPS", 60);
     let cluster = Cluster::start_steady(1, &[]);
-    let (member, api) = (&cluster.members[0], cluster.members[0].api());
+    let member = &cluster.members[0];
+    let api = cluster.members[0].api();
     load_like_kubernetes(&api, steps);
     let snapshot = api.snapshot_bytes().expect("a snapshot");
     let size = || status(&api).db_size.unsigned_abs();
@@ -138,7 +139,9 @@ fn one_full_disk_is_tolerated_and_two_refuse_writes() {
     let apis: Vec<_> = cluster.members.iter().map(Member::api).collect();
     let status = |number: usize| apis[number].status().expect("a status");
     let full = leader_of(&cluster);
-    let (member, other, second) = (&cluster.members[full], (full + 1) % 3, (full + 2) % 3);
+    let member = &cluster.members[full];
+    let other = (full + 1) % 3;
+    let second = (full + 2) % 3;
     let lag = || status(other).raft_applied_index.saturating_sub(status(full).raft_applied_index);
 
     // Filling takes time, and the member must not measure while the disk passes its limit.
@@ -210,7 +213,8 @@ fn defragmentation_removes_its_files_when_its_space_vanishes() {
     let (mut cluster, disk) = prepare_on_small_disk();
     let member = &mut cluster.members[0];
     member.start();
-    let (api, store) = (member.api(), member.data_dir.join("member/store"));
+    let api = member.api();
+    let store = member.data_dir.join("member/store");
     put_mebibytes(&api, 0..36);
     api.defragment().expect("there is room");
     wait_for_one_copy(member, &disk, 36);

@@ -235,7 +235,8 @@ fn lost_lock(fixture: &Fixture) {
 }
 
 fn lock_in_shell(fixture: &Fixture) {
-    let (go, diary) = (fixture.path("go too"), fixture.path("diary"));
+    let go = fixture.path("go too");
+    let diary = fixture.path("diary");
     let holder = hold_until(fixture, "backup", &go);
     let start = |(place, name): (usize, &&str)| {
         let script = "echo in $1 >>$0; sleep 0.2; echo out $1 >>$0";
@@ -359,7 +360,8 @@ fn health_monitoring(fixture: &Fixture) {
 #[release_tier(covered_by = "examples::examples_behave_as_documented")]
 fn watching_examples_survive_member_restart() {
     let mut fixture = Fixture::new();
-    let (file, position) = (fixture.path("reader.conf"), fixture.path("position"));
+    let file = fixture.path("reader.conf");
+    let position = fixture.path("position");
     let clients = fixture.start("service_discover.sh", &["web"]);
     let reader = fixture.start("config_follow.sh", &["shop", text(&file)]);
     let balancer = fixture.start("load_balancing.py", &["web"]);

@@ -122,7 +122,8 @@ fn recorded_session_gets_the_same_responses() {
             continue;
         }
         let mut words = step.splitn(4, ' ').skip(1);
-        let (method, path) = (words.next().unwrap(), words.next().unwrap());
+        let method = words.next().unwrap();
+        let path = words.next().unwrap();
         let body = words.next().unwrap_or_default();
         let found = transcribe(server, &format!("{method} {path}"), body, &expected);
         let found: Vec<String> = match &ids {

@@ -31,7 +31,8 @@ struct Relay {
 impl Relay {
     /// Starts a gateway with these flags, and waits until it is ready.
     fn start(flags: &[String], server: Option<&NameServer>) -> Self {
-        let (addr, mut command) = (free_addr(), Command::new(linked().program));
+        let addr = free_addr();
+        let mut command = Command::new(linked().program);
         command.args(["gateway", "start"]).arg(format!("--listen-addr={addr}")).args(flags);
         command.envs(server.map(NameServer::variable));
         let process = Following::start(command);

@@ -79,7 +79,8 @@ fn http_uses_separate_listeners_if_configured() {
 /// The targets of all redirections that a client follows with this request, and the final code.
 fn followed(server: SocketAddr, request: &str, body: &[u8]) -> (Vec<String>, u16) {
     let (method, path) = request.split_once(' ').expect("method and path");
-    let (mut targets, mut path) = (Vec::new(), path.to_owned());
+    let mut targets = Vec::new();
+    let mut path = path.to_owned();
     loop {
         let mut exchange = Exchange::start(server, &format!("{method} {path}"), "", body);
         let code = exchange.status();

@@ -82,7 +82,8 @@ fn interrupted_restore_is_refused_by_servers_and_can_be_repeated() {
 #[test]
 fn interrupted_adoption_is_refused_by_servers_and_can_be_repeated() {
     let mut cluster = stopped(&reference_etcd::find());
-    let (old, new) = (cluster.members[0].data_dir.clone(), cluster.dir().join("new"));
+    let old = cluster.members[0].data_dir.clone();
+    let new = cluster.dir().join("new");
     let member = &mut cluster.members[0];
     let adopt = ["adopt", text(&old), "--data-dir", text(&new)];
     member.program = program();

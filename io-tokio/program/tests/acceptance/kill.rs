@@ -88,7 +88,8 @@ fn read(id: u64, mod_revision: i64, revision: i64) -> Operation {
 }
 
 fn change(value: &'static str, mod_revision: i64) -> (i64, Vec<Event>) {
-    let (key, value) = ("k".into(), value.into());
+    let key = "k".into();
+    let value = value.into();
     let kv = KeyValue { key, value, mod_revision, ..KeyValue::default() };
     (mod_revision, vec![Event { kv: Some(kv), ..Event::default() }])
 }

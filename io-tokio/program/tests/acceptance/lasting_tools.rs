@@ -34,7 +34,8 @@ fn ctl_and_proxy_leave_a_frozen_member() {
     let mut cluster = Cluster::start_steady(3, &[]);
     let leader = leader_of(&cluster);
     cluster.members.swap(leader, 2);
-    let (all, api) = (cluster.endpoints(), cluster.members[2].api());
+    let all = cluster.endpoints();
+    let api = cluster.members[2].api();
     let (_proxy, address) = start_proxy(&all);
     let watches = [&all, &address].map(|it| ctl(it, &["watch", "a", "--rev=1"]));
     let expect_event = |value| {
@@ -95,7 +96,8 @@ fn failed_login_at_one_endpoint_does_not_hide_another() {
 #[test]
 fn ctl_outlives_a_restart_that_loses_its_token() {
     let mut cluster = Cluster::start_with(1, &Options::with_flags(&["--bcrypt-cost=4"]));
-    let (url, admin) = (cluster.endpoints(), Ctl::find(&cluster));
+    let url = cluster.endpoints();
+    let admin = Ctl::find(&cluster);
     admin.run(&["user", "add", "root:pw"]);
     admin.run(&["auth", "enable"]);
     let root = |words: &[&str]| ctl(&url, &[&["--user=root:pw"], words].concat());
@@ -107,7 +109,8 @@ fn ctl_outlives_a_restart_that_loses_its_token() {
         assert_eq!(watch.next_lines(3), ["PUT", "copy", value]);
     };
     expect_copy("1");
-    let (observer, first) = (root(&["elect", "-l", "e"]), root(&["elect", "e", "first"]));
+    let observer = root(&["elect", "-l", "e"]);
+    let first = root(&["elect", "e", "first"]);
     assert_eq!(observer.next_lines(2), first.next_lines(2));
     let second = root(&["elect", "e", "second"]);
     let candidates = || admin.run(&["--user=root:pw", "get", "--prefix", "e/"]);

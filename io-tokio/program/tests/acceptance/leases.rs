@@ -40,7 +40,8 @@ fn follower_forwards_keep_alives() {
         answer.ttl
     };
     let (requests, sent) = mpsc::channel(1);
-    let (mut sent, mut answers) = (Some(ReceiverStream::new(sent)), None);
+    let mut sent = Some(ReceiverStream::new(sent));
+    let mut answers = None;
     let mut client = follower.leases();
     for _ in 0..2 {
         wait_for("the lease to run down", || time_to_live() <= TTL - 3);

@@ -128,7 +128,8 @@ async fn wrong_settings_are_errors_and_write_nothing() {
 async fn start_without_a_majority_can_be_given_up() {
     require_own_process();
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (own, other) = ("http://127.0.0.1:1", silent.local_addr().unwrap());
+    let own = "http://127.0.0.1:1";
+    let other = silent.local_addr().unwrap();
     let folder = TempDir::new().unwrap();
     let builder = Server::builder().data_dir(folder.path());
     let builder = builder.flag("listen-peer-urls", "http://127.0.0.1:0");
@@ -145,7 +146,8 @@ async fn killed_members_refuse_connections_and_restart_with_their_data() {
     let folder = TempDir::new().unwrap();
     let builder = Server::builder().data_dir(folder.path());
     let mut cluster = Cluster::start_with(3, builder).await.unwrap();
-    let (endpoints, first) = (cluster.endpoints(), cluster.leader().await.unwrap());
+    let endpoints = cluster.endpoints();
+    let first = cluster.leader().await.unwrap();
     cluster.kill(first).await;
     assert!(connect(&endpoints[first]).await.is_err());
     let second = cluster.leader().await.unwrap();
@@ -166,7 +168,8 @@ async fn killed_members_refuse_connections_and_restart_with_their_data() {
 #[test]
 async fn isolated_member_stays_behind_until_it_is_healed() {
     let cluster = Cluster::start(3).await.unwrap();
-    let (endpoints, first) = (cluster.endpoints(), cluster.leader().await.unwrap());
+    let endpoints = cluster.endpoints();
+    let first = cluster.leader().await.unwrap();
     put(&endpoints[first], "before").await.unwrap();
     cluster.isolate(first);
     let second = cluster.leader().await.unwrap();

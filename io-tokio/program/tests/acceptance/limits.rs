@@ -141,7 +141,8 @@ async fn request_size_is_limited_by_flag() {
 /// memory.
 async fn put_much(kv: KvClient<Channel>, client: usize, puts: usize) -> usize {
     let value = Bytes::from(vec![b'v'; 1 << 20]);
-    let (mut taken, mut refused) = (0, 0);
+    let mut taken = 0;
+    let mut refused = 0;
     while taken < puts {
         let key = format!("much/{client}/{taken}").into();
         let request = PutRequest { key, value: value.clone(), ..Default::default() };
@@ -160,7 +161,8 @@ async fn put_much(kv: KvClient<Channel>, client: usize, puts: usize) -> usize {
 
 /// The member's peak memory while the work runs.
 async fn most_resident<T>(member: &Member, work: impl Future<Output = T>) -> (u64, T) {
-    let (mut most, mut work) = (0, std::pin::pin!(work));
+    let mut most = 0;
+    let mut work = std::pin::pin!(work);
     loop {
         most = most.max(member.own_bytes());
         tokio::select! {
@@ -177,7 +179,8 @@ async fn memory_is_limited_by_flag() {
     const LIMIT: u64 = 512 << 20;
     require_quorate();
     let (cluster, addr) = started(&[&format!("--memory-limit-bytes={LIMIT}")]);
-    let (member, kv) = (&cluster.members[0], KvClient::new(channel(addr)));
+    let member = &cluster.members[0];
+    let kv = KvClient::new(channel(addr));
     let clients = (0..32).map(|client| put_much(KvClient::new(channel(addr)), client, 20));
     let (most, refused) = most_resident(member, futures_util::future::join_all(clients)).await;
     let refused: usize = refused.iter().sum();
@@ -185,7 +188,8 @@ async fn memory_is_limited_by_flag() {
 
     // All lists together are larger than the memory limit.
     let list = || async {
-        let (key, range_end) = ("much/".into(), "much0".into());
+        let key = "much/".into();
+        let range_end = "much0".into();
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
         let mut kv = kv.clone().max_decoding_message_size(1 << 30);
         kv.range(request).await.map(|_| ()).map_err(|status| status.code())

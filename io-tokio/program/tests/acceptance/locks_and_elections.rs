@@ -63,7 +63,8 @@ impl MemberClient {
     }
 
     async fn put(&self, key: &str, value: &str) -> i64 {
-        let (key, value) = (bytes(key), bytes(value));
+        let key = bytes(key);
+        let value = bytes(value);
         let request = pb::PutRequest { key, value, ..pb::PutRequest::default() };
         let answer = KvClient::new(self.channel.clone()).put(request).await.expect("a put");
         answer.into_inner().header.expect("a header").revision
@@ -295,7 +296,8 @@ async fn expired_lease_passes_lock_on() {
     const TTL: u64 = 5;
     let cluster = Cluster::start_with(3, &Options::calm(&[]));
     let clients = [0, 1].map(|n| MemberClient::of(&cluster, n));
-    let (second, granted) = (clients[1].lease().await, Stopwatch::start());
+    let second = clients[1].lease().await;
+    let granted = Stopwatch::start();
     let first = clients[0].grant(TTL as i64).await;
     // This lock fails only if the lease has ended already, which the stopwatch checks as well.
     clients[0].lock("a", first).await.ok();
@@ -310,7 +312,8 @@ async fn waiter_whose_lease_ended_gets_an_error() {
     if client.version().await.starts_with("3.4.") {
         ignore("etcd 3.4 grants the lock although the lease has expired");
     }
-    let (first, second) = (client.lease().await, client.lease().await);
+    let first = client.lease().await;
+    let second = client.lease().await;
     let held = client.lock("a", first).await.expect("a lock");
     let waiting = client.start_lock("a", second);
     client.wait_for_queue("a", 2).await;
@@ -378,7 +381,8 @@ async fn waiter_survives_death_of_leader() {
 async fn election_calls_return_expected_responses() {
     let (_cluster, client) = start_one();
     assert_unknown(client.leader("e").await, "election: no leader");
-    let (first, second) = (client.lease().await, client.lease().await);
+    let first = client.lease().await;
+    let second = client.lease().await;
     let led = client.campaign("e", first, "v1").await.expect("an election");
     let entered = revision(led.header);
     let leader = led.leader.expect("a leader");
@@ -427,7 +431,8 @@ async fn candidate_whose_lease_ended_never_leads() {
         ignore("etcd elects the candidate although its lease has expired");
     }
     let (_cluster, client) = start_one();
-    let (first, second) = (client.lease().await, client.lease().await);
+    let first = client.lease().await;
+    let second = client.lease().await;
     let led = client.campaign("e", first, "v").await.expect("an election");
     let waiting = client.start_campaign("e", second, "w");
     client.wait_for_queue("e", 2).await;
@@ -457,8 +462,10 @@ async fn observer_sees_every_leader() {
     // The observer has to wait for a leader, unless it begins late.
     let_pass_async(QUIET).await;
 
-    let (first, second) = (clients[0].lease().await, clients[0].lease().await);
-    let (a, b) = (format!("e/{first:x}"), format!("e/{second:x}"));
+    let first = clients[0].lease().await;
+    let second = clients[0].lease().await;
+    let a = format!("e/{first:x}");
+    let b = format!("e/{second:x}");
     let led = clients[0].campaign("e", first, "v1").await.expect("an election");
     let entered = revision(led.header);
     let leader = led.leader.expect("a leader");

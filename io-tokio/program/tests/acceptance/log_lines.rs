@@ -202,7 +202,8 @@ fn well_known_log_lines_match_etcd() {
             wanted.all(|(name, kind)| found.get(name) == Some(kind))
         };
         if !wanted.iter().any(|wanted| found.iter().any(|found| has(found, wanted))) {
-            let (wanted, found) = (wanted.first(), found.first());
+            let wanted = wanted.first();
+            let found = found.first();
             differences.push(format!("{message}\n  etcd: {wanted:?}\n  ours: {found:?}"));
         }
     }
@@ -214,7 +215,8 @@ fn well_known_log_lines_match_etcd() {
 fn etcd_of_another_cluster_is_recognized() {
     let other = Cluster::start_program(&reference_etcd::find(), 1, &[]);
     let mut cluster = Cluster::prepare(1, &Options::default());
-    let (member, other) = (&mut cluster.members[0], &other.members[0]);
+    let member = &mut cluster.members[0];
+    let other = &other.members[0];
     let both = format!("{}=http://{},other=http://{}", member.name, member.peer, other.peer);
     member.replace_flag("initial-cluster", &both);
     member.spawn();

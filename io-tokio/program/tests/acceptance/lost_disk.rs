@@ -91,7 +91,8 @@ fn wiped_member_with_manifest_flags_loses_nothing() {
     let mut cluster = Cluster::prepare(3, &Options::default());
     let addrs: Vec<_> = cluster.members.iter().map(|it| (it.client, it.peer)).collect();
     for (number, member) in cluster.members.iter_mut().enumerate() {
-        let (pod, data_dir) = (format!("quorate-{number}"), member.data_dir.display().to_string());
+        let pod = format!("quorate-{number}");
+        let data_dir = member.data_dir.display().to_string();
         for (name, value) in &flags {
             let mut value = value.replace("$(POD)", &pod);
             value = value.replace("/var/lib/quorate/data", &data_dir);

@@ -25,7 +25,8 @@ fn check_history(lines: &str) -> Result<(), String> {
 }
 
 fn check_recording(recording: &Recording) -> io::Result<CheckedRecording> {
-    let (mut segments, mut checker) = (Vec::new(), Checker::new(usize::MAX, true));
+    let mut segments = Vec::new();
+    let mut checker = Checker::new(usize::MAX, true);
     recording.replay_with(20, &mut checker, &mut |segment| segments.push(segment))?;
     let verdict = checker.finish();
     Ok(CheckedRecording {

@@ -167,7 +167,8 @@ fn downgrade_is_enabled_and_cancelled() {
     let cluster = Cluster::start_steady(3, &[]);
     let leader = leader_of(&cluster);
     let apis = apis(&cluster);
-    let (one, other) = (&apis[leader], &apis[(leader + 1) % 3]);
+    let one = &apis[leader];
+    let other = &apis[(leader + 1) % 3];
     let version = || other.downgrade(Cancel, "").expect("a version");
     assert_eventually(&"3.7".to_owned(), version);
     let refused = |action, to: &str| {
@@ -310,7 +311,8 @@ fn disk_space_is_reclaimed_automatically() {
     support::require_quorate();
     const KEYS: u64 = 20_000;
     let cluster = Cluster::start_steady(1, &[]);
-    let (api, store) = (&apis(&cluster)[0], cluster.members[0].data_dir.join("member/store"));
+    let api = &apis(&cluster)[0];
+    let store = cluster.members[0].data_dir.join("member/store");
     for version in 0..5 {
         for first in (0..KEYS).step_by(100) {
             let pair = |n: u64| (format!("key {n:08}"), noise(n * 5 + version, 256));

@@ -180,7 +180,8 @@ fn leadership_moves_at_the_leaders_request() {
 #[release_tier(covered_by = "sim-tests/src/oracle/membership/mod.rs")]
 fn removed_leader_exits() {
     let mut cluster = Cluster::start(3);
-    let (ctl, leader) = (Ctl::find(&cluster), leader_of(&cluster));
+    let ctl = Ctl::find(&cluster);
+    let leader = leader_of(&cluster);
     dismiss(&ctl, &mut cluster, leader);
     cluster.members[0].api().put_until_acked("still", b"here");
     assert_eq!(members(&ctl.at(cluster.members[0].url())).len(), 2);
@@ -200,7 +201,8 @@ fn clients_of_removed_member_are_refused_while_it_runs() {
     require_test_points();
     let mut cluster = Cluster::start_with(3, &Options::with_flags(&["--election-timeout=50000"]));
     let mut old = cluster.members.remove((leader_of(&cluster) + 1) % 3);
-    let (writer, watcher) = (old.api(), old.api());
+    let writer = old.api();
+    let watcher = old.api();
     writer.put("k", vec![1]).expect("it is a member yet");
     let mut watch = watcher.wait(watch_all(watcher.channel(), 0)).expect("a watch");
     watcher.wait(watch.next()).expect("the watch is created");
@@ -225,7 +227,8 @@ fn member_responds_to_its_own_removal() {
         cluster.start_prepared();
         let ctl = Ctl::find(&cluster);
         let member = &cluster.members[(leader_of(&cluster) + after_leader) % 3];
-        let (id, ctl) = (id_of(&ctl, member), ctl.at(member.url()));
+        let id = id_of(&ctl, member);
+        let ctl = ctl.at(member.url());
         wait_for("a healthy cluster", || {
             let said = ctl.output(&["member", "remove", &id]);
             let error = String::from_utf8_lossy(&said.stderr).into_owned();

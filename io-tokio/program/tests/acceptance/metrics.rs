@@ -96,8 +96,10 @@ fn left_out() -> Vec<String> {
 #[test]
 fn all_metrics_of_etcd_are_exported() {
     let etcd = reference_etcd::find();
-    let (their_page, our_page) = (page_after_calls(&etcd), page_after_calls(&program()));
-    let (theirs, ours) = (shape(&their_page), shape(&our_page));
+    let their_page = page_after_calls(&etcd);
+    let our_page = page_after_calls(&program());
+    let theirs = shape(&their_page);
+    let ours = shape(&our_page);
     let left_out = left_out();
     let is_left_out = |name: &str| {
         left_out.iter().any(|listed| match listed.strip_suffix('*') {

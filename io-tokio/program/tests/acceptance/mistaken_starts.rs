@@ -65,7 +65,8 @@ fn wiped_members_of_a_grown_cluster_get_its_data() {
         assert_eq!(keys(&cluster.members[number]), 1);
     }
     // The flags of the first member, after it was added again under another ID.
-    let (id, first) = (id_of(&ctl, &cluster.members[0]), &mut cluster.members[0]);
+    let id = id_of(&ctl, &cluster.members[0]);
+    let first = &mut cluster.members[0];
     wipe(first);
     change(&ctl, &["member", "remove", &id]);
     change(&ctl, &["member", "add", "m0", &format!("--peer-urls={}", first.peer_url())]);
@@ -134,7 +135,8 @@ fn save(member: &Member, file: &Path) {
 
 /// Three members that were never started, and the snapshot of another cluster with one key.
 fn cluster_to_restore() -> (Cluster, PathBuf) {
-    let (old, cluster) = (Cluster::start(1), Cluster::prepare(3, &Options::default()));
+    let old = Cluster::start(1);
+    let cluster = Cluster::prepare(3, &Options::default());
     let file = cluster.dir().join("saved.db");
     put(&old.members[0], "saved");
     save(&old.members[0], &file);
@@ -183,7 +185,8 @@ fn restored_member_keeps_its_data_beside_a_running_cluster() {
 
 #[test]
 fn new_and_restored_clusters_begin_with_both_programs() {
-    let (etcd, etcdutl) = (reference_etcd::find(), Tool::etcdutl());
+    let etcd = reference_etcd::find();
+    let etcdutl = Tool::etcdutl();
     let cases = [(2, true), (2, false), (1, false)];
     for (etcds, is_restored) in cases.into_iter().take(if is_quick() { 1 } else { cases.len() }) {
         let (mut cluster, file) = cluster_to_restore();
@@ -209,7 +212,8 @@ fn new_and_restored_clusters_begin_with_both_programs() {
 fn member_that_starts_from_an_old_copy_catches_up_under_the_same_leader() {
     require_quorate();
     let mut cluster = Cluster::start_steady(3, &[]);
-    let (leader, copy) = (leader_of(&cluster), cluster.dir().join("copy"));
+    let leader = leader_of(&cluster);
+    let copy = cluster.dir().join("copy");
     let follower = &mut cluster.members[(leader + 1) % 3];
     follower.kill();
     copy_folder(&follower.data_dir, &copy);

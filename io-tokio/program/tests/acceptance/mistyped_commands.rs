@@ -30,7 +30,8 @@ fn subcommands(path: &str) -> Vec<String> {
 
 #[test]
 fn every_mistyped_command_fails_and_names_the_nearest() {
-    let (mut paths, mut tried) = (vec![String::new()], Vec::new());
+    let mut paths = vec![String::new()];
+    let mut tried = Vec::new();
     while let Some(path) = paths.pop() {
         for name in subcommands(&path) {
             let below = format!("{path} {name}");

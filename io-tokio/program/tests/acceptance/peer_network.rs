@@ -177,9 +177,12 @@ fn assert_reasons(machine: &mut Member, expected: &[(String, &str)]) {
 
 #[test]
 fn waiting_machine_tells_faults_of_network_and_proxies_apart() {
-    let (mut cluster, down, silent) = (plain_machines(1, &[]), free_addr(), free_addr());
+    let mut cluster = plain_machines(1, &[]);
+    let down = free_addr();
+    let silent = free_addr();
     let [haproxy, nginx] = [Proxy::haproxy, Proxy::nginx].map(|start| start(cluster.dir(), down));
-    let (_silent, hung) = (silent_port(silent), TcpListener::bind("127.0.0.1:0").unwrap());
+    let _silent = silent_port(silent);
+    let hung = TcpListener::bind("127.0.0.1:0").unwrap();
     // The resolver refuses so long a label without asking a server.
     let unknown = format!("http://{}.test:2380", "a".repeat(64));
     let expected = [
@@ -196,7 +199,8 @@ fn waiting_machine_tells_faults_of_network_and_proxies_apart() {
 
 #[test]
 fn waiting_machine_tells_faults_of_tls_apart() {
-    let (mut machines, other) = (Machines::new(1, 3, &[]), Secret::new());
+    let mut machines = Machines::new(1, 3, &[]);
+    let other = Secret::new();
     let mut plain = plain_machines(1, &[]);
     machines[1].replace_flag("secret-file", text(&other.file));
     machines[1].spawn();
@@ -232,7 +236,8 @@ fn unfinished_messages_of_many_connections_share_one_bound() {
     let cluster = Cluster::start_steady(1, &["--memory-limit-bytes=536870912"]);
     let member = &cluster.members[0];
     let header = wait_for_some("a status", || member.api().status().ok()?.header);
-    let (cluster_id, to) = (header.cluster_id, header.member_id);
+    let cluster_id = header.cluster_id;
+    let to = header.member_id;
     let greeting = Envelope { cluster_id, from: 7, to, ..Envelope::default() }.encode_to_vec();
     let upgrade = "GET /quorate/peer HTTP/1.1\r\nConnection: upgrade\r\n\
                    Upgrade: quorate-frames/1\r\n\r\n";

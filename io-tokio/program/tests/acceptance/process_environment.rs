@@ -46,7 +46,8 @@ impl Pipe {
 fn member_with_full_pipe() -> (Cluster, Pipe) {
     let mut cluster = Cluster::prepare(1, &Options::default());
     let path = cluster.dir().join("pipe");
-    let (mut pipe, member) = (Pipe::new(&path), &mut cluster.members[0]);
+    let mut pipe = Pipe::new(&path);
+    let member = &mut cluster.members[0];
     pipe.fill();
     member.replace_flag("log-outputs", &format!("{},stderr", path.display()));
     member.replace_flag("host-whitelist", &format!("{},test,localhost,x", member.client.ip()));
@@ -97,7 +98,8 @@ fn member_ends_although_its_log_is_never_read() {
 #[test]
 fn log_output_may_be_a_file_url() {
     let mut cluster = Cluster::prepare(1, &Options::default());
-    let (path, member) = (cluster.dir().join("own.log"), &mut cluster.members[0]);
+    let path = cluster.dir().join("own.log");
+    let member = &mut cluster.members[0];
     member.replace_flag("log-outputs", &format!("file://{}", path.display()));
     member.spawn();
     wait_for(READY, || fs::read_to_string(&path).is_ok_and(|log| log.contains(READY)));
@@ -147,8 +149,10 @@ async fn http1_proxy(listener: TcpListener, target: SocketAddr, passes_upgrades:
 
 /// Prepares a cluster whose second member is reached at the address that is returned.
 fn behind_proxy(size: usize, options: &Options) -> (Cluster, SocketAddr) {
-    let (mut cluster, proxy) = (Cluster::prepare(size, options), free_addr());
-    let (direct, url) = (cluster.members[1].peer_url(), format!("http://{proxy}"));
+    let mut cluster = Cluster::prepare(size, options);
+    let proxy = free_addr();
+    let direct = cluster.members[1].peer_url();
+    let url = format!("http://{proxy}");
     cluster.members[1].replace_flag("initial-advertise-peer-urls", &url);
     for member in &mut cluster.members {
         let all = member.flag("initial-cluster").unwrap().replace(&direct, &url);

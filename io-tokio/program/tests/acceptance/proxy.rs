@@ -26,7 +26,8 @@ struct Proxy {
 impl Proxy {
     /// Starts a proxy of this program, or of Quorate, and waits until it is ready.
     fn start(program: Option<&Path>, flags: &[String]) -> Self {
-        let (addr, dir) = (free_addr(), TempDir::new().expect("a temporary directory"));
+        let addr = free_addr();
+        let dir = TempDir::new().expect("a temporary directory");
         let mut command = Command::new(program.unwrap_or(linked().program.as_ref()));
         command.args(["grpc-proxy", "start"]).arg(format!("--listen-addr={addr}")).args(flags);
         command.arg(format!("--advertise-client-url={addr}")).current_dir(&dir);
@@ -97,7 +98,8 @@ fn every_kind_of_call_is_forwarded_to_secured_cluster() {
 /// All clients of a proxy share its connection to a member.
 #[test]
 fn bursts_of_one_client_end_no_stream_of_another() {
-    let (client, cluster) = (go_client(), Cluster::start(1));
+    let client = go_client();
+    let cluster = Cluster::start(1);
     let proxy = Proxy::start(None, &[format!("--endpoints={}", cluster.endpoints())]);
     let output = Command::new(client).arg(with_scheme(proxy.addr)).args(BURSTS).output();
     let output = output.expect("the client runs");
@@ -250,7 +252,8 @@ fn usage_is_forwarded_only_without_a_namespace() {
     require_quorate();
     let cluster = Cluster::start(1);
     let flags = [format!("--endpoints={}", cluster.endpoints()), "--namespace=ns/".to_owned()];
-    let (whole, part) = (Proxy::start(None, &flags[..1]), Proxy::start(None, &flags));
+    let whole = Proxy::start(None, &flags[..1]);
+    let part = Proxy::start(None, &flags);
     for words in ["usage", "clients", "limit", "log-level"] {
         offline::ctl(&whole.addr.to_string(), words).expect(words);
         let error = offline::ctl(&part.addr.to_string(), words).expect_err(words);
@@ -262,7 +265,8 @@ fn usage_is_forwarded_only_without_a_namespace() {
 #[release_tier(covered_by = "io-tokio/tools/base/src/proxy/namespace/tests.rs")]
 fn namespace_behaves_as_in_etcds_proxy() {
     let etcd = reference_etcd::find();
-    let (ours, theirs) = (outputs_through(None), outputs_through(Some(&etcd)));
+    let ours = outputs_through(None);
+    let theirs = outputs_through(Some(&etcd));
     for (ours, theirs) in ours.iter().zip(&theirs) {
         assert_eq!(ours, theirs);
     }

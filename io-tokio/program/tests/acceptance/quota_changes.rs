@@ -14,7 +14,8 @@ fn quota_that_could_stop_writes_needs_force() {
     let mut cluster = Cluster::prepare(3, &Options::steady(&["--quota-backend-bytes=9000000"]));
     cluster.members[2].replace_flag("quota-backend-bytes", "50000");
     cluster.start_prepared();
-    let (url, small) = (cluster.members[0].url(), cluster.members[2].url());
+    let url = cluster.members[0].url();
+    let small = cluster.members[2].url();
     ctl_all(&url, &["limit quota 20MB", &format!("put a {}", "v".repeat(100_000))]);
     wait_for("the size", || ctl(&url, "limit").unwrap().contains(" kB of 20 MB quota"));
 

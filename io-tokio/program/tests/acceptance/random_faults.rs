@@ -183,8 +183,8 @@ impl Drop for Fixture<'_> {
 fn acknowledged_writes_survive_random_faults() {
     require_quorate();
     let net = Net::build(MEMBERS + 1);
-    let (count, first) =
-        (number_from("QUORATE_TROUBLE_ROUNDS", 3), number_from("QUORATE_TROUBLE_SEED", 1));
+    let count = number_from("QUORATE_TROUBLE_ROUNDS", 3);
+    let first = number_from("QUORATE_TROUBLE_SEED", 1);
     let seeds: Vec<u64> = (first..first + count).collect();
     for seeds in seeds.chunks(ROUNDS_PER_CLUSTER as usize) {
         net.within(CLIENTS_PLACE, || {

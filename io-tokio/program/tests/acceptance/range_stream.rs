@@ -32,7 +32,8 @@ async fn put_all(kv: &mut KvClient<Channel>, keys: std::ops::Range<usize>, value
 }
 
 fn all() -> RangeRequest {
-    let (key, range_end) = (Bytes::from_static(b"\0"), Bytes::from_static(b"\0"));
+    let key = Bytes::from_static(b"\0");
+    let range_end = Bytes::from_static(b"\0");
     RangeRequest { key, range_end, ..RangeRequest::default() }
 }
 
@@ -140,7 +141,8 @@ async fn stream_keeps_its_revision_and_ends_on_compaction() {
     let (_cluster, mut kv) = member().await;
     let writer = kv.clone();
     let write = async |number: usize| {
-        let (key, value) = (format!("big{number:03}").into(), vec![b'v'; 9_000].into());
+        let key = format!("big{number:03}").into();
+        let value = vec![b'v'; 9_000].into();
         let answer = writer.clone().put(PutRequest { key, value, ..Default::default() }).await;
         answer.expect("a put").into_inner().header.expect("a header").revision
     };

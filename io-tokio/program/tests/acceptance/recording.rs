@@ -141,8 +141,10 @@ fn hashing_removes_earlier_parts_with_values_and_keeps_others() {
 /// leader. Returns the numbers of that leader and that follower.
 fn disturb(cluster: &mut Cluster) -> (usize, usize) {
     let leader = leader_of(cluster);
-    let (sleeper, third) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (api, url) = (cluster.members[leader].api(), cluster.members[leader].url());
+    let sleeper = (leader + 1) % 3;
+    let third = (leader + 2) % 3;
+    let api = cluster.members[leader].api();
+    let url = cluster.members[leader].url();
     wait_for("a lease", || api.grant(2).is_ok());
     cluster.members[sleeper].signal(Signal::STOP);
     let load = Load::start(&cluster.clients(), 16, Duration::from_millis(2));

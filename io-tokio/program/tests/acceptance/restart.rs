@@ -56,7 +56,8 @@ fn torn_last_record_is_truncated() {
     let mut bytes = fs::read(&segment).expect("a segment");
     let end = wal::frames(&bytes).last().expect("frames").end;
     // A record of 3,000 bytes, of which only the first sectors reached the disk.
-    let (size, arrived) = (3_000_usize, 1_000_usize);
+    let size = 3_000_usize;
+    let arrived = 1_000_usize;
     // Type and checksum, then the length of the missing data.
     let head = [0x08, 0x02, 0x10, 0x81, 0x82, 0x83, 0x84, 0x05, 0x1a];
     let rest = size - head.len() - 2;

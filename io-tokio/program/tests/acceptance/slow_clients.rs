@@ -46,7 +46,8 @@ fn assert_growth_below(bytes_max: u64, before: u64, member: &Member, api: &Api) 
 )]
 fn unread_watches_use_bounded_memory() {
     let cluster = filled();
-    let (member, api) = (&cluster.members[0], cluster.members[0].api());
+    let member = &cluster.members[0];
+    let api = cluster.members[0].api();
     let watch = || api.wait(async { watch_all(channel(member.client), 1).await }).expect("a watch");
     let read = |mut watch: WatchStream, mut events: usize| {
         while events > 0 {
@@ -66,7 +67,8 @@ fn unread_watches_use_bounded_memory() {
 #[test]
 fn unread_ranges_use_bounded_memory() {
     let cluster = filled();
-    let (member, api) = (&cluster.members[0], cluster.members[0].api());
+    let member = &cluster.members[0];
+    let api = cluster.members[0].api();
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
     let open = async || {
         let mut kv = KvClient::new(channel(member.client)).max_decoding_message_size(1 << 30);

@@ -77,7 +77,8 @@ fn snapshot_round_trips_through_etcd() {
 fn etcd_compacts_snapshots_whose_last_branch_is_nearly_empty_or_full() {
     let reference = Product::etcd();
     let ours = Cluster::start_steady(1, &[]);
-    let (api, file) = (ours.members[0].api(), ours.dir().join("ours.db"));
+    let api = ours.members[0].api();
+    let file = ours.dir().join("ours.db");
     let put = |key: String| api.put(&key, vec![b'v'; 1_900]).expect("a put");
     let mut written = 0;
     for leaves in [123, 124, 125, 245, 246, 247] {
@@ -264,7 +265,8 @@ fn three_members_restore_one_snapshot() {
 fn damaged_snapshots_are_refused_and_leave_nothing_behind() {
     let (cluster, _, file) = saved();
     let good = fs::read(&file).expect("the snapshot");
-    let (bad, target) = (cluster.dir().join("bad.db"), cluster.dir().join("target"));
+    let bad = cluster.dir().join("bad.db");
+    let target = cluster.dir().join("target");
     let refuse = |content: &[u8], flags: &[&str]| {
         fs::write(&bad, content).expect("a file");
         let restore = ["snapshot", "restore", text(&bad), "--data-dir", text(&target)];

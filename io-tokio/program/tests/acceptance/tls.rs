@@ -85,8 +85,8 @@ fn large_responses_and_snapshots_pass_through_tls() {
     let short_log = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
     let mut cluster = Cluster::start_with(3, &Options::steady(&short_log).and(&pki.flags()));
     let ctl = pki.ctl(&cluster).at(cluster.members[0].url());
-    let (late, api) =
-        (ctl.at(cluster.members[2].url()), Api::new(pki.port(cluster.members[0].client)));
+    let late = ctl.at(cluster.members[2].url());
+    let api = Api::new(pki.port(cluster.members[0].client));
     cluster.members[2].kill();
     api.put_until_acked("before", b"");
     let missed = api.status().expect("it serves").raft_index;
@@ -185,7 +185,8 @@ fn one_port_serves_tls_and_plain_and_metrics_need_certificates() {
     let pki = Pki::new();
     let mut cluster = Cluster::prepare(1, &pki.options());
     let member = &mut cluster.members[0];
-    let (client, metrics) = (member.client, support::free_addr());
+    let client = member.client;
+    let metrics = support::free_addr();
     member.replace_flag("listen-client-urls", &format!("http://{client},https://{client}"));
     member.replace_flag("listen-metrics-urls", &format!("https://{metrics}"));
     member.start();

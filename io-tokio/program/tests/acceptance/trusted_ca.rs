@@ -86,7 +86,8 @@ fn issue(dir: &Path, number: usize, changes: &[Change]) -> (Issued, String) {
 
 /// Issues all chains, and adds their first certificates to the trusted CA file.
 fn issue_all(pki: &Pki) -> Vec<(Issued, Option<&'static str>)> {
-    let (mut trusted, mut all) = (pki.authority.pem(), Vec::new());
+    let mut trusted = pki.authority.pem();
+    let mut all = Vec::new();
     for (number, (changes, refusal)) in CHAINS.into_iter().enumerate() {
         let (issued, anchor) = issue(pki.dir.path(), number, changes);
         trusted.push_str(&anchor);

@@ -50,7 +50,8 @@ fn member_with_a_hung_disk_sends_away_only_clients_that_can_go() {
     let (cluster, hang_files) = start_with_hang_files();
     let ctl = Ctl::newest(&cluster);
     let leader = leader_of(&cluster);
-    let (member, hang_file) = (&cluster.members[(leader + 1) % 3], &hang_files[(leader + 1) % 3]);
+    let member = &cluster.members[(leader + 1) % 3];
+    let hang_file = &hang_files[(leader + 1) % 3];
     let watches = Vec::from_iter((0..6).map(|_| ctl.follow(&["watch", "key", "--rev=1"])));
     let idle = ctl.at(member.url()).follow(&["watch", "idle", "--rev=1"]);
     let api = member.api();

@@ -105,8 +105,10 @@ fn member_learns_of_its_removal_from_the_other_release() {
 
 #[test]
 fn limits_wait_for_the_upgrade_and_reach_a_member_that_has_missed_them() {
-    let (older, mut cluster) = (last_release(), Cluster::start(3));
-    let (url, set) = (cluster.members[0].url(), "limit set a --for-prefix /a/ --stored-bytes 1");
+    let older = last_release();
+    let mut cluster = Cluster::start(3);
+    let url = cluster.members[0].url();
+    let set = "limit set a --for-prefix /a/ --stored-bytes 1";
     restart_as(&mut cluster.members[2], &older);
     let error = ctl(&url, set).unwrap_err();
     assert!(error.contains("an earlier release of Quorate runs on m2"), "{error}");

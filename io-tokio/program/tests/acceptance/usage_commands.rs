@@ -148,7 +148,8 @@ fn tools_of_backup_and_registry_are_named_among_the_clients() {
 fn top_shows_a_full_store_and_a_larger_quota_ends_it() {
     require_quorate();
     let cluster = Cluster::start_steady(1, &["--quota-backend-bytes=50000"]);
-    let (url, put) = (cluster.endpoints(), format!("put a {}", "v".repeat(60_000)));
+    let url = cluster.endpoints();
+    let put = format!("put a {}", "v".repeat(60_000));
     assert_fails(&url, &put, "database space exceeded");
     wait_for("the alarm, the quota and the client", || {
         let shown = ctl(&url, "top --once --interval 1ms").unwrap();

@@ -38,7 +38,8 @@ fn line(entry: &Entry) -> String {
 /// The log as Quorate reads it, from the same marker on.
 fn read_ourselves(folder: &Path, first: &str) -> Vec<String> {
     let mut words = first.split_whitespace().skip(1).map(|word| word.parse().unwrap_or(0));
-    let (index, term) = (words.next().unwrap_or(0), words.next().unwrap_or(0));
+    let index = words.next().unwrap_or(0);
+    let term = words.next().unwrap_or(0);
     assert!(index > 0, "a log that was cut has a marker: {first}");
     let snapshot_metadata = snapshot_metadata(index, term);
     let (identity, log, _) = wal::read(folder, &snapshot_metadata).expect("a log of ours");

@@ -133,7 +133,8 @@ fn a_view(applied: u64) -> View {
 impl KvStore {
     fn new(events: &Events) -> Self {
         let outputs = vec![StateOutput::Publish(a_view(0))];
-        let (ticks, late) = (Arc::default(), Vec::new());
+        let ticks = Arc::default();
+        let late = Vec::new();
         Self { outputs, events: events.clone(), epoch: 0, ticks, late }
     }
 
@@ -144,7 +145,9 @@ impl KvStore {
             key: entry.data.slice(..8),
             value: Some(entry.data.clone()),
         }];
-        let (epoch, number, index) = (self.epoch, entry.index.get(), entry.index);
+        let epoch = self.epoch;
+        let number = entry.index.get();
+        let index = entry.index;
         let sync = index > LogIndex(1);
         self.outputs.push(StateOutput::Store(Batch { epoch, number, index, writes, sync }));
         for token in self.late.drain(..).chain([Token(token)]) {

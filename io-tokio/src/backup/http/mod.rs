@@ -119,7 +119,8 @@ impl Connector {
                 Err(error) => return Err(innermost(&error)),
             }
         };
-        let ((head, mut body), mut bytes) = (answer.into_parts(), Vec::new());
+        let (head, mut body) = answer.into_parts();
+        let mut bytes = Vec::new();
         while let Some(frame) = timeout(SILENCE_MAX, body.frame()).await.map_err(silent)? {
             let frame = frame.map_err(|error| innermost(&error))?;
             bytes.extend_from_slice(&frame.into_data().unwrap_or_default());

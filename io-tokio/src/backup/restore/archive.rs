@@ -69,7 +69,8 @@ impl Archive {
             Caller::Server(_) => ObjectBucket::open(location.clone(), key),
         };
         let bucket = Shown(bucket.map_err(Failure::new)?, caller.clone());
-        let (inventory, location) = (Inventory::default(), location.clone());
+        let inventory = Inventory::default();
+        let location = location.clone();
         let mut this = Self { bucket, inventory, location, named: None };
         this.reload()?;
         Ok(this)
@@ -164,14 +165,16 @@ impl Archive {
         self.wait_for_heartbeat(timeline, wanted)?;
         let mut damage = Vec::new();
         loop {
-            let (catalog, contents) = (self.catalog(timeline, &damage)?, self.contents(timeline)?);
+            let catalog = self.catalog(timeline, &damage)?;
+            let contents = self.contents(timeline)?;
             let found = contents.find(&self.bucket, &catalog, wanted);
             let faults = match found
                 .and_then(|it| Ok((it.route.restore(&self.bucket, history)?, it)))
             {
                 Err(NotFound::Fault(fault)) => vec![fault],
                 Err(why) => {
-                    let (catalog, why) = (&catalog, &why);
+                    let catalog = &catalog;
+                    let why = &why;
                     let offers = Offers { archive: self, timeline, contents, catalog, wanted, why };
                     let faults = offers.find_damage();
                     if faults.is_empty() {

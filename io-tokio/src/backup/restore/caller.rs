@@ -62,7 +62,8 @@ impl Caller {
         if let Self::Command(show) = self {
             return show(bodies, total);
         }
-        let (caller, mut logged_at) = (self.clone(), Instant::now());
+        let caller = self.clone();
+        let mut logged_at = Instant::now();
         Box::new(bodies.enumerate().map(move |(read, body)| {
             if logged_at.elapsed() >= LOG_INTERVAL {
                 info!(read, total, "the restore reads the objects of the backup");

@@ -25,7 +25,9 @@ pub fn origin(contents: &Contents) -> Option<String> {
         Cause::Copy => "found a copy of its cluster in",
         _ => return None,
     };
-    let (parent, revision, at) = (origin.parent, origin.parent_revision, origin.time_ms);
+    let parent = origin.parent;
+    let revision = origin.parent_revision;
+    let at = origin.time_ms;
     Some(format!("{how} {parent:016x} at revision {revision}, on {}", time::show(at)))
 }
 
@@ -61,13 +63,15 @@ pub(super) fn no_backup(archive: &Archive) -> Failure {
              empty cluster"
         }
     };
-    let (location, found) = (&archive.location, found.unwrap_or_default());
+    let location = &archive.location;
+    let found = found.unwrap_or_default();
     Failure::new(format!("{location} has no backup{found}; {advice}"))
 }
 
 /// Asks for a timeline.
 pub(super) fn unclear(archive: &Archive, unclear: &Unclear) -> Failure {
-    let (location, all) = (&archive.location, archive.inventory.in_order());
+    let location = &archive.location;
+    let all = archive.inventory.in_order();
     Failure::new(match unclear {
         Unclear::Several(meant) => {
             format!("several clusters have written here; choose one:{}", choices(archive, meant))
@@ -123,7 +127,8 @@ pub fn known_until(contents: &Contents, found: &Found, wanted: Wanted) -> Option
         true => "no heartbeat says that the cluster was idle since",
         false => "the release that wrote it does not tell an idle cluster from a stopped backup",
     };
-    let (until, distance) = (time::show(until_ms), time::distance(until_ms, time_ms));
+    let until = time::show(until_ms);
+    let distance = time::distance(until_ms, time_ms);
     Some(format!("the backup is known to be true until {until}, {distance} earlier; {why}"))
 }
 
@@ -133,7 +138,8 @@ pub(super) fn clock_ahead(
     contents: &Contents,
     wanted: Wanted,
 ) -> Option<String> {
-    let (last_ms, now_ms) = (contents.last().time_ms, now_ms());
+    let last_ms = contents.last().time_ms;
+    let now_ms = now_ms();
     (matches!(wanted, Wanted::Time(_)) && last_ms > now_ms + 1_000).then(|| {
         let distance = time::distance(last_ms, now_ms);
         format!(
@@ -193,7 +199,8 @@ pub(super) fn not_found(offers: &Offers<'_>) -> Failure {
     }
     lines.extend(way_to_parent(archive, timeline).filter(|_| catalog.spans.is_empty()));
     if archive.inventory.timelines.len() > 1 {
-        let (status, flag) = (caller.command("status"), caller.timeline_flag());
+        let status = caller.command("status");
+        let flag = caller.timeline_flag();
         lines.push(format!("{status} shows the other timelines, which {flag} chooses"));
     }
     Failure::new(lines.join("\n  "))

@@ -27,7 +27,8 @@ const SKEW_MS_MAX: u64 = 3_600_000;
 /// The number that raises this point's revision beyond all that the archive's clusters can have
 /// served.
 pub fn bump(archive: &Archive, point: Point, has_peers: bool) -> Result<u64, Failure> {
-    let (highest, now_ms) = (archive.inventory.highest(), now_ms());
+    let highest = archive.inventory.highest();
+    let now_ms = now_ms();
     if highest.time_ms <= now_ms + SKEW_MS_MAX {
         let first = archive.inventory.first_revision(point, now_ms, has_peers);
         return Ok(first.max(point.revision).abs_diff(point.revision));

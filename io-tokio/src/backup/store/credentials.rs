@@ -184,7 +184,8 @@ fn read(path: &str, profile: &str) -> Result<Arc<AwsCredential>, String> {
 }
 
 fn value_in(text: &str, profile: &str, name: &str) -> Option<String> {
-    let (mut is_wanted, mut found) = (false, None);
+    let mut is_wanted = false;
+    let mut found = None;
     for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
         if let Some((section, _)) = line.strip_prefix('[').and_then(|it| it.split_once(']')) {
             is_wanted = section.trim().trim_start_matches("profile ") == profile;

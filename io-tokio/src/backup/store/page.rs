@@ -19,8 +19,11 @@ pub(super) fn parse(page: &[u8], visit: Visit<'_>) -> Result<Option<String>, &'s
     let mut reader = Reader::from_str(&page);
     reader.config_mut().allow_dangling_amp = true;
     reader.config_mut().expand_empty_elements = true;
-    let (mut key, mut bytes, mut stored_ms) = (String::new(), 0, 0);
-    let (mut token, mut is_truncated) = (None, false);
+    let mut key = String::new();
+    let mut bytes = 0;
+    let mut stored_ms = 0;
+    let mut token = None;
+    let mut is_truncated = false;
     loop {
         match reader.read_event().map_err(|_| NO_LIST)? {
             Event::Start(tag) => {

@@ -212,7 +212,9 @@ impl Client {
         body: Bytes,
     ) -> Result<Option<Bytes>, String> {
         let request = request.body(body.into()).map_err(|error| error.to_string())?;
-        let (start, mut retries, mut pause) = (Instant::now(), 0, PAUSE_MIN);
+        let start = Instant::now();
+        let mut retries = 0;
+        let mut pause = PAUSE_MIN;
         loop {
             let keys = self.credentials.get().await?;
             let Failure { why, kind } = match self.attempt(request.clone(), &keys).await {
@@ -232,7 +234,8 @@ impl Client {
             }
             // Readers that were throttled together shall not come back together.
             tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-            (retries, pause) = (retries + 1, PAUSE_MAX.min(pause * 2));
+            retries = retries + 1;
+            pause = PAUSE_MAX.min(pause * 2);
         }
     }
 

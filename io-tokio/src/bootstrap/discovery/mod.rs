@@ -138,8 +138,8 @@ impl Registry {
     }
 
     async fn register(&mut self, written: &str) {
-        let (key, value) =
-            (self.own_key.clone().into(), Bytes::copy_from_slice(written.as_bytes()));
+        let key = self.own_key.clone().into();
+        let value = Bytes::copy_from_slice(written.as_bytes());
         let put = PutRequest { key, value, ..PutRequest::default() };
         while let Err(call_error) =
             self.ask(async |connection: Connection| connection.kv().put(put.clone()).await).await

@@ -21,7 +21,9 @@ fn place(size: usize, kvs: Vec<KeyValue>) -> Result<Vec<String>, BootstrapError>
 #[test]
 fn first_registrations_become_the_members() {
     let full = || Err(refused("cluster is full"));
-    let (own, other, third) = (kv("a", "a=u", 5), kv("b", "b=v", 3), kv("c", "c=w", 4));
+    let own = kv("a", "a=u", 5);
+    let other = kv("b", "b=v", 3);
+    let third = kv("c", "c=w", 4);
     let names = |names: &[&str]| Ok(names.iter().map(|name| (*name).to_owned()).collect());
     assert_eq!(place(2, vec![]), names(&[]));
     assert_eq!(place(2, vec![other.clone()]), names(&["b=v"]));

@@ -75,7 +75,8 @@ impl StateRead for ReadAhead {
         until: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), StorageFault> {
-        let (mut rows, mut rest) = (0, None);
+        let mut rows = 0;
+        let mut rest = None;
         self.snapshot.scan(table, from, until, &mut |key, value| {
             if rows == self.direct_rows {
                 rest = Some(key.to_vec());
@@ -131,7 +132,8 @@ struct Range<'a> {
 impl<'a> Range<'a> {
     /// Divides the range. If its ends cannot be read, it is one piece, whose reader gets the error.
     fn pieces(&self) -> Pieces<'a> {
-        let (from, until) = (self.from, self.until);
+        let from = self.from;
+        let until = self.until;
         let whole = Pieces { from, until, first: 0, span: 0, count: 1 };
         let Some((first, last)) = self.ends().ok().flatten() else { return whole };
         let span = SPAN_MIN.max((last - first) / PIECES_MAX + 1);
@@ -142,7 +144,8 @@ impl<'a> Range<'a> {
     fn ends(&self) -> Result<Option<(u64, u64)>, StorageFault> {
         let Some(first) = self.begins_at(self.from)? else { return Ok(None) };
         // Binary search: the last number is at least `low`, and less than `high`.
-        let (mut low, mut high) = (first, u64::MAX);
+        let mut low = first;
+        let mut high = u64::MAX;
         while high - low > 1 {
             let middle = low + (high - low) / 2;
             match self.begins_at(&middle.to_be_bytes())? {

@@ -123,7 +123,8 @@ impl Incoming {
         let Some(about) = announce.snapshot.as_ref().and_then(|it| it.metadata.as_ref()) else {
             return Err(SnapshotError::Malformed("its message has no snapshot metadata"));
         };
-        let (index, term) = (LogIndex(about.index), Term(about.term));
+        let index = LogIndex(about.index);
+        let term = Term(about.term);
         let path = self.folder.join(format!("{:016x}-{:016x}.incoming", index.get(), term.get()));
         let staged = Staged { index, term, path };
         self.forget(&staged);

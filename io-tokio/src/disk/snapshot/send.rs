@@ -37,7 +37,8 @@ impl SnapshotChunks {
 
     /// Reads the next rows of the present table; empty at its end.
     fn rows(&mut self, table: Table) -> Result<Vec<SnapshotRow>, StorageFault> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         self.snapshot.scan(table, &self.from, &[], &mut |key, value| {
             bytes += key.len() + value.len();
             if bytes > CHUNK_BYTES_MAX && !rows.is_empty() {

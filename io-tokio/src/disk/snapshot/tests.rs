@@ -87,7 +87,8 @@ fn chunks_are_bounded_and_a_row_is_never_split() {
 
 #[test]
 fn an_installed_snapshot_replaces_everything_and_old_snapshots_stay_readable() {
-    let (sender_root, root) = (memory_dir(), memory_dir());
+    let sender_root = memory_dir();
+    let root = memory_dir();
     let sender = full_store(sender_root.path());
     let mut store = Store::open(root.path()).unwrap();
     let old = vec![put(Table::Lease, b"old", vec![7])];
@@ -118,7 +119,8 @@ fn an_installed_snapshot_replaces_everything_and_old_snapshots_stay_readable() {
 
 #[test]
 fn a_snapshot_cut_off_or_changed_anywhere_is_not_taken() {
-    let (sender_root, root) = (memory_dir(), memory_dir());
+    let sender_root = memory_dir();
+    let root = memory_dir();
     let whole = chunks(&full_store(sender_root.path()), &snapshot_metadata(9, 2));
     let mut store = Store::open(root.path()).unwrap();
     let incoming = store.incoming();
@@ -153,7 +155,8 @@ fn a_snapshot_cut_off_or_changed_anywhere_is_not_taken() {
 
 #[test]
 fn one_snapshot_is_received_at_a_time_and_the_newest_are_kept() {
-    let (sender_root, root) = (memory_dir(), memory_dir());
+    let sender_root = memory_dir();
+    let root = memory_dir();
     let sender = full_store(sender_root.path());
     let mut store = Store::open(root.path()).unwrap();
     let incoming = store.incoming();

@@ -27,7 +27,8 @@ pub(in crate::disk) struct Change<'a> {
 impl<'a> Change<'a> {
     pub(in crate::disk) fn of(generation: &'a Generation) -> Self {
         let published = generation.segments();
-        let (segments, batch) = (published.clone(), generation.database.batch());
+        let segments = published.clone();
+        let batch = generation.database.batch();
         Self { generation, published, segments, batch, shrunk: BTreeSet::new() }
     }
 

@@ -68,7 +68,8 @@ impl Pace {
         if self.gives_way {
             sleep(self.since.elapsed());
         }
-        (self.since, self.bytes) = (Instant::now(), 0);
+        self.since = Instant::now();
+        self.bytes = 0;
     }
 
     /// Removes a file on this thread. If readers keep it for long, the last of them removes it, and
@@ -93,7 +94,8 @@ impl Defragmentation {
         crate::test_points::pass("defragment");
         let _only_one = self.generation.defragmenting.lock();
         let gives_way = priority != CompactionPriority::AtOnce;
-        let (since, waits_for_readers) = (Instant::now(), gives_way);
+        let since = Instant::now();
+        let waits_for_readers = gives_way;
         let pace = &mut Pace { gives_way, waits_for_readers, since, bytes: 0 };
         let is_incremental = priority == CompactionPriority::Incremental;
         let records = self.generation.table(Table::Key);
@@ -198,10 +200,11 @@ impl Defragmentation {
     /// Copies the loose records up to the next segment. The files go unless they are listed.
     fn copy_loose_records(&self, pace: &mut Pace) -> Result<Vec<Appended>, StorageFault> {
         let generation = &*self.generation;
-        let (mut claim, mut writer) =
-            (self.claim(self.loose_bytes())?, generation.segment_writer());
+        let mut claim = self.claim(self.loose_bytes())?;
+        let mut writer = generation.segment_writer();
         let mut next = generation.segments().loose_from.clone();
-        let (mut copied, mut told_at) = (0, None::<Instant>);
+        let mut copied = 0;
+        let mut told_at = None::<Instant>;
         while let Some(from) = next.take().filter(|_| !generation.is_over()) {
             if told_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
                 info!(
@@ -241,7 +244,8 @@ impl Defragmentation {
         let removal = |key| Write { table: Table::Key, key, value: None };
         // The remaining ones were removed while they were copied.
         let mut copied: BTreeSet<PackedKey> = copy.iter().flat_map(Appended::keys).collect();
-        let (last, mut rest_from) = (copied.last().map(|key| key.to_bytes()), None);
+        let last = copied.last().map(|key| key.to_bytes());
+        let mut rest_from = None;
         for row in generation.table(Table::Key).range::<&[u8], _>(&from[..]..) {
             let key = Bytes::copy_from_slice(&row.key().map_err(|e| generation.read_fault(&e))?);
             if !PackedKey::of(&key).is_some_and(|packed| copied.remove(&packed)) {

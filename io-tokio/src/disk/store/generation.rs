@@ -227,7 +227,8 @@ impl Generation {
     /// Adds the store's path and the end of its journals to a fault.
     pub(super) fn place(&self, fault: StorageFault) -> StorageFault {
         let journal = self.reach.as_ref().map(|reach| format!("; its journal {}", reach.place));
-        let (path, journal) = (self.path().display(), journal.unwrap_or_default());
+        let path = self.path().display();
+        let journal = journal.unwrap_or_default();
         StorageFault { what: format!("{} (the store in {path}{journal})", fault.what), ..fault }
     }
 
@@ -320,7 +321,8 @@ impl Generation {
         let fault = store_fault("cannot read from", self.path(), error);
         match error {
             Error::Io(io) | Error::Storage(LsmError::Io(io)) if unreadable::is_bad_block(io) => {
-                let (path, why) = (self.path().display(), unreadable::note(io));
+                let path = self.path().display();
+                let why = unreadable::note(io);
                 self.note_damage(StorageFault::new(format!("{path} has a damaged table: {why}")))
             }
             Error::Io(io) | Error::Storage(LsmError::Io(io)) if is_system_error(io) => {

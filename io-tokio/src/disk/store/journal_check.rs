@@ -95,7 +95,8 @@ fn cut(path: &Path, last: Option<u64>, is_synced: bool) -> io::Result<(u64, Opti
     let file = File::options().read(true).write(true).open(path)?;
     let mut journal = Journal::new(&file, last)?;
     let stop = journal.read()?;
-    let (whole, last) = (journal.whole, journal.last);
+    let whole = journal.whole;
+    let last = journal.last;
     if matches!(stop, Stop::Unknown(_)) {
         return Ok((whole, last, stop));
     }
@@ -119,7 +120,8 @@ fn cut(path: &Path, last: Option<u64>, is_synced: bool) -> io::Result<(u64, Opti
 }
 
 fn write_again(file: &File, until: u64) -> io::Result<()> {
-    let (mut at, mut piece) = (0, Vec::new());
+    let mut at = 0;
+    let mut piece = Vec::new();
     while at < until {
         piece.resize((until - at).min(PIECE_BYTES as u64) as usize, 0);
         file.read_exact_at(&mut piece, at)?;
@@ -238,7 +240,8 @@ impl<'a> Journal<'a> {
 
     fn take_batch(&mut self) -> io::Result<Result<(), &'static str>> {
         let Some(start) = self.take(13)? else { return Ok(Err("a batch is cut off")) };
-        let (items, batch) = (number(&start[1..5]), number(&start[5..13]));
+        let items = number(&start[1..5]);
+        let batch = number(&start[5..13]);
         let mut checksum = Xxh3::new();
         for _ in 0..items {
             if !self.take_item(&mut checksum)? {

@@ -27,7 +27,8 @@ pub(super) fn keep(generation: &Path) -> Result<(), StorageFault> {
 
 /// Removes a generation that is not used any more, or moves it aside if it is kept.
 pub(super) fn dispose(generation: &Path) -> io::Result<()> {
-    let (note, aside) = (generation.with_extension(NOTE), generation.with_file_name(KEPT));
+    let note = generation.with_extension(NOTE);
+    let aside = generation.with_file_name(KEPT);
     if !note.try_exists()? {
         return fs::remove_dir_all(generation);
     }

@@ -124,7 +124,9 @@ impl Store {
         let uses_segments = uses_segments(folder);
         let folder = folder.to_path_buf();
         let disks = vec![folder.clone()];
-        let (epoch, is_synced, broken) = (0, false, None);
+        let epoch = 0;
+        let is_synced = false;
+        let broken = None;
         Ok(Self {
             folder,
             number,
@@ -161,7 +163,8 @@ impl Store {
     /// moved. The operation is atomic, even if the process crashes.
     pub fn renew(folder: &Path, writes: Vec<Write>) -> Result<PathBuf, StorageFault> {
         let number = tidy(folder)?;
-        let (damaged, draft) = (folder.join(name(number)), folder.join("renewed.incoming"));
+        let damaged = folder.join(name(number));
+        let draft = folder.join("renewed.incoming");
         let generation = Generation::open(&draft)?;
         // A store that the log fills begins without rows.
         if !writes.is_empty() {
@@ -256,7 +259,8 @@ impl Store {
             Err(fault) => return Box::new(move |_| Err(fault)),
         };
         self.checkpoints.remove_unlisted();
-        let (generation, in_use) = (Arc::clone(&self.generation), self.size.bytes());
+        let generation = Arc::clone(&self.generation);
+        let in_use = self.size.bytes();
         let uses_segments = self.uses_segments;
         let run = Defragmentation { generation, work, uses_segments, in_use, sealed_until };
         Box::new(move |priority| run.run(priority))
@@ -403,7 +407,8 @@ fn name(number: u64) -> String {
 
 /// Removes all but the newest generation. Returns its number, or 1 if there is none.
 fn tidy(folder: &Path) -> Result<u64, StorageFault> {
-    let (mut numbers, mut deferred) = (Vec::new(), Vec::new());
+    let mut numbers = Vec::new();
+    let mut deferred = Vec::new();
     for entry in std::fs::read_dir(folder).map_err(|e| fault("cannot list", folder, &e))? {
         let path = entry.map_err(|e| fault("cannot list", folder, &e))?.path();
         let file = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();

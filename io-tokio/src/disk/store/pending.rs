@@ -183,10 +183,12 @@ mod tests {
     }
 
     fn compare_with_a_map(table: Table) {
-        let (keys, values) = (["a", "b", "c"], ["0", "1", "2", "3"]);
+        let keys = ["a", "b", "c"];
+        let values = ["0", "1", "2", "3"];
         // Each of four writes has a key, may be a removal, and may end its batch.
         for choices in 0..12_usize.pow(4) {
-            let (mut pending, mut batch) = (Pending::default(), Vec::new());
+            let mut pending = Pending::default();
+            let mut batch = Vec::new();
             let mut model = std::collections::BTreeMap::new();
             for (step, value) in (0..).zip(values) {
                 let choice = choices / 12_usize.pow(step) % 12;

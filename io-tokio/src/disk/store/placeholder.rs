@@ -45,7 +45,8 @@ impl Store {
         if !folder.is_dir() {
             return Ok(());
         }
-        let (newest, damaged) = (tidy(folder)?, folder.join(DAMAGED));
+        let newest = tidy(folder)?;
+        let damaged = folder.join(DAMAGED);
         if !is_marked(&folder.join(name(newest)))? || !damaged.is_dir() {
             return Ok(());
         }

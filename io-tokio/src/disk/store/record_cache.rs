@@ -182,7 +182,8 @@ mod tests {
 
     #[test]
     fn assembled_records_are_cached_by_key() {
-        let (record_cache, mut makes) = (RecordCache::new(), 0);
+        let record_cache = RecordCache::new();
+        let mut makes = 0;
         let mut together = |name: RecordsKey, what: Option<&'static str>| {
             let made = record_cache.together(&name, || {
                 makes += 1;
@@ -239,7 +240,8 @@ mod tests {
     #[test]
     fn memory_is_bounded() {
         let record_cache = RecordCache::new();
-        let (large, most) = (RECORD_BYTES_MAX - 1, MemoryBudget::new(None, u64::MAX).records);
+        let large = RECORD_BYTES_MAX - 1;
+        let most = MemoryBudget::new(None, u64::MAX).records;
         for number in 0..3 * most / large as u64 {
             let mut key = [0; KEY_BYTES];
             key[..8].copy_from_slice(&number.to_be_bytes());

@@ -25,7 +25,8 @@ pub(super) struct StoreSnapshot {
 impl StoreSnapshot {
     pub(super) fn take(generation: &Arc<Generation>, pending: Pending) -> Self {
         let present = generation.segments();
-        let (snapshot, segments) = (generation.database.snapshot(), present.clone());
+        let snapshot = generation.database.snapshot();
+        let segments = present.clone();
         Self { snapshot, segments, generation: Arc::clone(generation), pending }
     }
 

@@ -110,7 +110,10 @@ fn tables_of(version: &Path) -> Option<Vec<(String, u128)>> {
     for _level in 0..number(1)? {
         for _run in 0..number(1)? {
             for _table in 0..number(4)? {
-                let (id, _kind, sum, _seqno) = (number(8)?, number(1)?, number(16)?, number(8)?);
+                let id = number(8)?;
+                let _kind = number(1)?;
+                let sum = number(16)?;
+                let _seqno = number(8)?;
                 tables.push((id.to_string(), sum));
             }
         }
@@ -119,7 +122,9 @@ fn tables_of(version: &Path) -> Option<Vec<(String, u128)>> {
 }
 
 fn checksum(path: &Path) -> io::Result<u128> {
-    let (mut file, mut piece, mut sum) = (File::open(path)?, vec![0; PIECE_BYTES], Xxh3::new());
+    let mut file = File::open(path)?;
+    let mut piece = vec![0; PIECE_BYTES];
+    let mut sum = Xxh3::new();
     loop {
         match file.read(&mut piece)? {
             0 => return Ok(sum.digest128()),

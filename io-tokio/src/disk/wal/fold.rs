@@ -120,7 +120,8 @@ impl Fold {
     /// Returns the log. Fails if log and store do not fit together.
     pub(super) fn finish(mut self) -> Result<Folded, Gap> {
         let stored = self.stored.clone();
-        let (base, last) = (self.base.unwrap_or_default(), self.last().unwrap_or_default());
+        let base = self.base.unwrap_or_default();
+        let last = self.last().unwrap_or_default();
         if last < stored.index || self.parts_from(&stored, base) {
             let contents = self.contents(stored, Vec::new());
             return Ok(Folded { contents, starts_over: true });

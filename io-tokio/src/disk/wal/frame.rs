@@ -196,7 +196,8 @@ pub(super) fn agrees(start: &[u8], lengths: Lengths) -> bool {
 /// Whether `data` consists of fields that `kind` has. An entry without data must be a normal one,
 /// which distinguishes it from a hard state.
 fn has_shape(kind: RecordKind, mut data: &[u8]) -> bool {
-    let (mut first, mut has_data) = (0, false);
+    let mut first = 0;
+    let mut has_data = false;
     while !data.is_empty() {
         let (Ok(key), Ok(number)) = (decode_varint(&mut data), decode_varint(&mut data)) else {
             return false;
@@ -211,7 +212,8 @@ fn has_shape(kind: RecordKind, mut data: &[u8]) -> bool {
             let Some(after) = usize::try_from(number).ok().and_then(|n| data.get(n..)) else {
                 return false;
             };
-            (data, has_data) = (after, true);
+            data = after;
+            has_data = true;
         }
     }
     kind != RecordKind::Entry || (first <= 2 && (has_data || first == 0))

@@ -258,7 +258,8 @@ fn parse_entry(record: &Record) -> Result<Entry, &'static str> {
         2 => EntryKind::ConfChangeV2,
         _ => return Err("an entry has an unknown type"),
     };
-    let (term, index) = (Term(entry.term), LogIndex(entry.index));
+    let term = Term(entry.term);
+    let index = LogIndex(entry.index);
     Ok(Entry { term, index, kind, data: entry.data })
 }
 

@@ -154,7 +154,9 @@ impl Scan {
 
     /// Returns the offset of the last nonzero byte in the unread part.
     fn last_data(&mut self) -> Result<Option<u64>, StorageFault> {
-        let (mut last, mut block, zeros) = (None, vec![0; 256 << 10], vec![0; 256 << 10]);
+        let mut last = None;
+        let mut block = vec![0; 256 << 10];
+        let zeros = vec![0; 256 << 10];
         let start = std::io::Seek::stream_position(&mut self.file);
         let mut at = start.map_err(|e| read_fault(&self.path, &e))?;
         loop {

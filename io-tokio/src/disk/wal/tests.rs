@@ -72,7 +72,8 @@ fn used(path: &Path) -> usize {
 
 /// The ends of all frames in a segment.
 fn frame_ends(bytes: &[u8]) -> Vec<usize> {
-    let (mut at, mut ends) = (0, Vec::new());
+    let mut at = 0;
+    let mut ends = Vec::new();
     while let Some(header) = bytes.get(at..at + 8).and_then(|it| <[u8; 8]>::try_from(it).ok()) {
         let Some(lengths) = frame::Lengths::parse(header) else { break };
         at += 8 + lengths.body() as usize;
@@ -200,7 +201,8 @@ fn any_sectors_missing_from_the_last_write_lose_only_that() {
 fn zeros_from_any_byte_on_never_yield_a_wrong_entry() {
     let (_root, path, bytes) = small_log();
     let ends = frame_ends(&bytes);
-    let (start, end) = (ends[ends.len() - 2], bytes.len());
+    let start = ends[ends.len() - 2];
+    let end = bytes.len();
     let last_sector = (end - 1) / 512 * 512;
     for cut in start..end {
         let mut torn = bytes.clone();
@@ -252,7 +254,8 @@ fn a_sector_lost_far_behind_the_end_is_refused() {
     }
     drop(log);
     let path = folder.join(&files(&folder)[0]);
-    let (length, used) = (std::fs::metadata(&path).unwrap().len(), used(&path));
+    let length = std::fs::metadata(&path).unwrap().len();
+    let used = used(&path);
     let bytes = std::fs::read(&path).unwrap()[..used].to_vec();
     for (sector, is_refused) in [(1000, true), (used / 512 - 2, false)] {
         let mut rotten = bytes.clone();

@@ -428,7 +428,8 @@ fn begin(
 }
 
 fn encode_metadata(identity: MemberIdentity) -> Vec<u8> {
-    let (node_id, cluster_id) = (identity.member.get(), identity.cluster.get());
+    let node_id = identity.member.get();
+    let cluster_id = identity.cluster.get();
     etcdserverpb::Metadata { node_id, cluster_id }.encode_to_vec()
 }
 

@@ -89,7 +89,8 @@ mod tests {
     /// More parts than one write takes, of sizes around the one from which data is shared.
     #[test]
     fn shared_and_copied_data_write_the_same_bytes() {
-        let (mut frames, mut expected) = (Frames::default(), b"before".to_vec());
+        let mut frames = Frames::default();
+        let mut expected = b"before".to_vec();
         for number in 0..PARTS_MAX {
             let tail = Bytes::from(vec![number as u8; SHARED_BYTES_MIN - 2 + number % 5]);
             frames.push(RecordKind::Entry, 7, b"head", &tail);

@@ -97,7 +97,8 @@ async fn waiter_within_a_response_may_evict_others() {
 async fn unread_response_is_evicted_when_others_wait() {
     let replies = Replies::default();
     let body = || Body::new(Full::new(Bytes::from(vec![1; 2 * SLICE_BYTES])));
-    let (mut stalled, mut taken) = (replies.send(body()), replies.send(body()));
+    let mut stalled = replies.send(body());
+    let mut taken = replies.send(body());
     stalled.frame().await.unwrap().unwrap();
     for rest in replies.0.sending.lock().open.values().filter_map(Weak::upgrade) {
         let long_ago = STALL_MAX + Duration::from_secs(1);

@@ -115,7 +115,8 @@ impl UsageService {
 }
 
 fn describe_prefix(row: &Prefix) -> String {
-    let (prefix, sizes) = (row.prefix.escape_ascii(), row.sizes.unwrap_or_default());
+    let prefix = row.prefix.escape_ascii();
+    let sizes = row.sizes.unwrap_or_default();
     let [live, history] = [sizes.live_bytes, sizes.history_bytes].map(show_bytes);
     format!("'{prefix}' keys={} live={live} history={history}", sizes.keys)
 }
@@ -124,6 +125,7 @@ fn describe_client(client: &Client) -> String {
     let load = client.load.unwrap_or_default();
     let [user, agent] = [&client.user, &client.user_agent].map(|text| text.escape_debug());
     let prefix = client.prefixes.first().map_or(&[][..], |it| &it.prefix).escape_ascii();
-    let (address, written) = (&client.address, show_bytes(load.written_bytes));
+    let address = &client.address;
+    let written = show_bytes(load.written_bytes);
     format!("{address} user='{user}' agent='{agent}' written={written} prefix='{prefix}'")
 }

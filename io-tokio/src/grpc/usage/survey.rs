@@ -49,9 +49,11 @@ async fn own_figures(core: &CoreHandle, metrics: &Metrics, seconds: u32) -> Memb
         bytes_in_use: core.with_facts(|facts| facts.db_size_in_use),
         quota_backend_bytes: Some(metrics.quota_backend_bytes).filter(|bytes| *bytes > 0),
     };
-    let (turn, core) = (core.accounts().summing.clone().lock_owned().await, core.clone());
+    let turn = core.accounts().summing.clone().lock_owned().await;
+    let core = core.clone();
     let summed = background::run(move || {
-        let (_turn, limits) = (turn, own_limits(&core));
+        let _turn = turn;
+        let limits = own_limits(&core);
         MemberFigures { limits, ..core.accounts().figures(core.now(), seconds) }
     });
     MemberFigures { store: Some(store), ..summed.await.unwrap_or_default() }

@@ -46,7 +46,8 @@ impl Trial {
             write_prefixes: Vec::new(),
             read_prefixes: Vec::new(),
         };
-        let (room, counted) = (Arc::new(Mutex::new(UNLIMITED)), Arc::new(AtomicU64::new(0)));
+        let room = Arc::new(Mutex::new(UNLIMITED));
+        let counted = Arc::new(AtomicU64::new(0));
         let mut output = Output::open(&settings.output, Some(settings.rotation)).unwrap();
         output.room = Some(Arc::clone(&room));
         let counter = Arc::clone(&counted);
@@ -102,7 +103,8 @@ impl Trial {
             && parse(torn).get("event").is_some()
             && self.rng.random_bool(0.5)
         {
-            (bytes, rest) = (bytes + self.rng.random_range(1..torn.len() - 1), later);
+            bytes = bytes + self.rng.random_range(1..torn.len() - 1);
+            rest = later;
         }
         self.shipped.extend(rest.concat());
         OpenOptions::new().write(true).open(&self.path).unwrap().set_len(bytes as u64).unwrap();
@@ -130,7 +132,9 @@ fn files_in(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn every_event_is_a_whole_line_or_is_counted_as_dropped() {
-    let (mut all_dropped, mut rotated, mut rotated_behind_links) = (0, 0, 0);
+    let mut all_dropped = 0;
+    let mut rotated = 0;
+    let mut rotated_behind_links = 0;
     for seed in 0..SEEDS {
         let mut trial = Trial::new(seed);
         (0..STEPS).for_each(|number| trial.step(number));
@@ -138,7 +142,8 @@ fn every_event_is_a_whole_line_or_is_counted_as_dropped() {
         let near = files_in(trial.dir.path());
         let far = files_in(&trial.dir.path().join("elsewhere"));
         let contents = near.iter().chain(&far).map(|path| fs::read(path).unwrap());
-        let (mut written, mut dropped) = (BTreeSet::new(), 0);
+        let mut written = BTreeSet::new();
+        let mut dropped = 0;
         for content in contents.chain([trial.shipped.clone()]) {
             for line in content.split_inclusive(|byte| *byte == b'\n').map(parse) {
                 match line["event"].as_u64() {

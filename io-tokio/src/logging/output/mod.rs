@@ -163,7 +163,8 @@ impl Output {
         let mut options = append_options(self.rotator.is_some());
         // The path may lead to a pipe now, which must not stop a thread that serves clients.
         self.file = options.custom_flags(OFlags::NONBLOCK.bits().cast_signed()).open(path)?;
-        (self.bytes, self.claim) = (None, None);
+        self.bytes = None;
+        self.claim = None;
         self.unfinished.iter_mut().for_each(|it| it.written = 0);
         Ok(())
     }
@@ -182,7 +183,8 @@ impl Output {
             && serde_json::from_slice::<IgnoredAny>(half).is_err_and(|error| error.is_eof());
         let whole = bytes - half.len() as u64;
         if is_half_object && self.file.set_len(whole).is_ok() {
-            (self.bytes, self.cut_lines) = (Some(whole), self.cut_lines + 1);
+            self.bytes = Some(whole);
+            self.cut_lines = self.cut_lines + 1;
             return Ok(());
         }
         // After a failure, the next line tries again.

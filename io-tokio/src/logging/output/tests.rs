@@ -27,8 +27,10 @@ fn sizes(folder: &Path) -> Vec<u64> {
 
 #[test]
 fn full_file_is_rotated_between_lines_also_behind_a_link() {
-    let (dir, links) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (path, link) = (dir.path().join("etcd.log"), links.path().join("link"));
+    let dir = tempfile::tempdir().unwrap();
+    let links = tempfile::tempdir().unwrap();
+    let path = dir.path().join("etcd.log");
+    let link = links.path().join("link");
     fs::write(&path, "from before\n").unwrap();
     symlink(&path, &link).unwrap();
     let mut output = open(&link, Some(1));
@@ -115,7 +117,8 @@ fn line_is_finished_later_in_a_file_that_can_only_grow() {
     let file = memfd_create("log", MemfdFlags::ALLOW_SEALING).unwrap();
     fcntl_add_seals(&file, SealFlags::SHRINK).unwrap();
     let path = PathBuf::from(format!("/dev/fd/{}", file.as_raw_fd()));
-    let (mut output, room) = (open(&path, None), Arc::new(Mutex::new(2)));
+    let mut output = open(&path, None);
+    let room = Arc::new(Mutex::new(2));
     output.room = Some(Arc::clone(&room));
     output.write_line(b"first\n").unwrap();
     *room.lock() = 2;

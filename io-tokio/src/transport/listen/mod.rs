@@ -306,8 +306,10 @@ impl Connections {
                     continue;
                 }
             };
-            let (port, mut stop) = (port.clone(), set.stop.subscribe());
-            let (policy, set) = (policy.clone(), set.clone());
+            let port = port.clone();
+            let mut stop = set.stop.subscribe();
+            let policy = policy.clone();
+            let set = set.clone();
             threads.next().spawn(async move {
                 let _permit = permit;
                 let from = arrived.from();
@@ -441,7 +443,8 @@ async fn serve_http2(
     let io = Merged::new(io.for_http2(pings, other_side.address), PREFACE_BYTES);
     let (io, turns) = deferred(io, traffic);
     let closing = turns.clone();
-    let (until, number) = (stop.clone(), ConnectionNumber::next_from(other_side.address));
+    let until = stop.clone();
+    let number = ConnectionNumber::next_from(other_side.address);
     let reconnect = Reconnect::listen(number);
     let answer = service_fn(|mut request: Request<Incoming>| {
         other_side.annotate(&mut request);

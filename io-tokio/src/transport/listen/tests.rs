@@ -63,7 +63,8 @@ async fn ping_flood_delays_reconnection() {
 
 #[tokio::test(start_paused = true)]
 async fn client_that_answers_no_ping_is_disconnected_after_interval_and_timeout() {
-    let (keepalive_interval, keepalive_timeout) = (Duration::from_secs(7), Duration::from_secs(3));
+    let keepalive_interval = Duration::from_secs(7);
+    let keepalive_timeout = Duration::from_secs(3);
     let http2 = Http2 { keepalive_interval, keepalive_timeout, ..Http2::with_streams(8) };
     assert_eq!(last(b"", http2).await.as_secs(), 10);
 }

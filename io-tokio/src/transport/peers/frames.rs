@@ -235,7 +235,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn idle_connection_lasts_and_silent_one_ends() {
         let (near, far) = duplex(3);
-        let (mut writer, mut reader) = (FrameWriter::new(near), FrameReader::new(far));
+        let mut writer = FrameWriter::new(near);
+        let mut reader = FrameReader::new(far);
         let sending = async {
             writer.beat_during(tokio::time::sleep(100 * BEAT_INTERVAL)).await;
             writer.send(&append(2, 9)).await.unwrap();

@@ -100,7 +100,8 @@ impl PeerContext {
 
     /// The headers with which this member greets.
     pub(super) fn greeting_headers(&self) -> HeaderMap {
-        let (mut headers, mut history) = (HeaderMap::new(), HistoryId::default());
+        let mut headers = HeaderMap::new();
+        let mut history = HistoryId::default();
         if let Some(lifecycle) = self.lifecycle.get() {
             history = lifecycle.lock().history();
             show_identity(lifecycle, &mut headers);
@@ -148,7 +149,8 @@ impl<G: Grpc> Router for StartingPort<G> {
     }
 
     fn options(&self) -> PortOptions {
-        let (http2, traffic) = (Http2::with_streams(u32::MAX), Traffic::default());
+        let http2 = Http2::with_streams(u32::MAX);
+        let traffic = Traffic::default();
         PortOptions { http2, traffic, has_http1: true, warns_of_proxies: false }
     }
 

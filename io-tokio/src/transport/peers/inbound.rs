@@ -88,7 +88,8 @@ impl Inbound {
         &self,
         request: &mut HttpRequest<Incoming>,
     ) -> Option<http::Response<Body>> {
-        let (context, port) = (Arc::clone(&self.context), PeerPort::new(self.clone()));
+        let context = Arc::clone(&self.context);
+        let port = PeerPort::new(self.clone());
         let take_frames = |headers, first, rest| async move {
             describe_end(&context.listen(&headers, first, rest).await)
         };

@@ -335,7 +335,8 @@ impl Transport for Peers {
             context.with_inbox(|inbox| inbox.snapshot_sent(to, false));
             return;
         };
-        let (urls, snapshots) = (queues.urls.clone(), ends.snapshots.clone());
+        let urls = queues.urls.clone();
+        let snapshots = ends.snapshots.clone();
         let shipment = SnapshotTransfer { to, announce, snapshot };
         let context = context.clone();
         self.routes.runtime.spawn(async move {

@@ -86,7 +86,8 @@ impl Outbound {
 
     async fn keep_connected(&self, queue: &mut mpsc::Receiver<PeerMessage>) {
         let mut pause = PAUSE_MIN;
-        let (mut logged, mut refusals) = (None, 0);
+        let mut logged = None;
+        let mut refusals = 0;
         let mut batch = Vec::with_capacity(ENVELOPE_MESSAGES_MAX);
         let mut kept_attempts = 0;
         for url in self.urls.iter().cycle() {
@@ -95,7 +96,8 @@ impl Outbound {
             if queue.is_closed() {
                 return;
             }
-            let (connected, begun) = (self.connect(url).await, Instant::now());
+            let connected = self.connect(url).await;
+            let begun = Instant::now();
             refusals =
                 if connected.as_ref().is_err_and(DialError::is_refusal) { refusals + 1 } else { 0 };
             if refusals >= self.urls.len() {
@@ -136,7 +138,8 @@ impl Outbound {
 
     /// Describes the end of an attempt for the log; `None` if the peer is no longer a member.
     fn describe(&self, url: &str, end: End) -> Option<Failure> {
-        let (to, name) = (self.to, self.context.names.name_or_id(self.to));
+        let to = self.to;
+        let name = self.context.names.name_or_id(self.to);
         let has_answered = matches!(end, End::Refused(_) | End::Unreached(DialError::Silent(_)));
         // The port of a member that starts is open. It refuses streams, closes them, or is late.
         let fits_a_start = match &end {
@@ -187,7 +190,8 @@ impl Outbound {
         queue: &mut mpsc::Receiver<PeerMessage>,
         batch: &mut Vec<PeerMessage>,
     ) -> End {
-        let (local, network) = (self.context.identity.member, &self.context.metrics.network);
+        let local = self.context.identity.member;
+        let network = &self.context.metrics.network;
         network.connected(local, self.to);
         let end = match connection {
             Connection::Frames(wire, version) => {
@@ -245,7 +249,9 @@ impl Outbound {
         queue: &mut mpsc::Receiver<PeerMessage>,
         batch: &mut Vec<PeerMessage>,
     ) -> End {
-        let (context, to, class) = (&*self.context, self.to, self.class);
+        let context = &*self.context;
+        let to = self.to;
+        let class = self.class;
         let link = etcd::Link { context, to, class, sent: &self.sent };
         let begun = Instant::now();
         match link.run(url, queue, batch).await {

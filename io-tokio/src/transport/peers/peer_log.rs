@@ -114,7 +114,8 @@ impl PeerContext {
             return;
         }
         let MemberIdentity { cluster: own_cluster, member: own } = self.identity;
-        let (from, to) = (MemberId(from), MemberId(to));
+        let from = MemberId(from);
+        let to = MemberId(to);
         match reason {
             Reason::OtherCluster => warn!(
                 "local-member-id" = %own, "local-member-cluster-id" = %own_cluster,

@@ -130,7 +130,8 @@ async fn ask_any<'a>(
 
 async fn ask(context: &PeerContext, url: &str) -> Result<Probe, String> {
     let url = Url::parse(url).map_err(|error| error.to_string())?;
-    let (sent, since) = (OffsetDateTime::now_utc(), Instant::now());
+    let sent = OffsetDateTime::now_utc();
+    let since = Instant::now();
     let answer = timeout(ANSWER_MAX, context.dialer.get(&url, PROBING, ANSWER_BYTES_MAX)).await;
     let late = |_| format!("no answer within {} s", ANSWER_MAX.as_secs());
     let answer = answer.map_err(late)??;

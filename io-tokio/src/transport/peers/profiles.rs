@@ -112,7 +112,8 @@ async fn ask_at(dialer: &Dialer, url: &Url, body: &Bytes) -> Result<Reply, Strin
         Err(why) if url.is_secure => return Err(why),
         Err(why) => return Err(format!("no answer in plain HTTP ({why}); {TLS_ADVICE}")),
     };
-    let (status, of_proxy) = (answer.status(), proxy_failure(&answer));
+    let status = answer.status();
+    let of_proxy = proxy_failure(&answer);
     if status == StatusCode::OK {
         return Ok(Reply::Profile(read(answer.into_body()).await.ok_or(NO_MEMBER)?.into()));
     }

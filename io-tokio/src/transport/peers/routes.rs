@@ -50,7 +50,9 @@ impl Routes {
         if !change(&mut book) {
             return;
         }
-        let (context, current, routes) = (&self.context, self.queues.load(), book.routes());
+        let context = &self.context;
+        let current = self.queues.load();
+        let routes = book.routes();
         // A stream greets only once.
         let has_moved =
             *context.own_urls.swap(Arc::new(book.own_urls().to_vec())) != book.own_urls();

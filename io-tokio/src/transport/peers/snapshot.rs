@@ -94,7 +94,8 @@ pub(super) async fn send(
     };
     let channel = dial_any(&context.dialer, urls).await?;
     let mut outcome = install(channel, &header, &shipment.snapshot, &snapshots).await;
-    let (mut idle_tries, mut pause) = (0, PAUSE_MIN);
+    let mut idle_tries = 0;
+    let mut pause = PAUSE_MIN;
     loop {
         let reason = match outcome {
             Ok(()) => return Ok(()),
@@ -105,11 +106,13 @@ pub(super) async fn send(
             return Err(reason);
         }
         tokio::time::sleep(pause).await;
-        (idle_tries, pause) = (idle_tries + 1, pause * 2);
+        idle_tries = idle_tries + 1;
+        pause = pause * 2;
         outcome = match take_up(&context.dialer, urls, &mut header).await {
             Ok((channel, has_more)) => {
                 if has_more {
-                    (idle_tries, pause) = (0, PAUSE_MIN);
+                    idle_tries = 0;
+                    pause = PAUSE_MIN;
                 }
                 tracing::info!("remote-peer-id" = %shipment.to,
                     "remote-peer-name" = context.names.name(shipment.to), reason, header.skipped,
@@ -171,7 +174,9 @@ async fn install(
     snapshots: &Arc<dyn Snapshots>,
 ) -> Result<(), TransferError> {
     let (chunks, sent) = mpsc::channel(CHUNKS_AHEAD_MAX);
-    let (header, snapshot, snapshots) = (header.clone(), snapshot.clone(), snapshots.clone());
+    let header = header.clone();
+    let snapshot = snapshot.clone();
+    let snapshots = snapshots.clone();
     let reading = tokio::task::spawn_blocking(move || {
         let skipped = header.skipped;
         read(snapshots.chunks(header, snapshot), skipped, &chunks)

@@ -131,7 +131,8 @@ impl SnapshotReceiver {
 
     /// Keeps a snapshot whose stream broke, for a while.
     fn park(self: Arc<Self>, arrival: PartialSnapshot) {
-        let (name, count) = (arrival.name, arrival.count);
+        let name = arrival.name;
+        let count = arrival.count;
         let mut place = self.place();
         // If not, another snapshot has come meanwhile.
         if !place.is_taken_by(name) {

@@ -84,7 +84,8 @@ async fn dial(
     })?;
     set_protocol(&mut headers, protocol);
     let mut request = Request::new(Empty::<Bytes>::new());
-    (*request.uri_mut(), *request.headers_mut()) = (http::Uri::from_static(PATH), headers);
+    *request.uri_mut() = http::Uri::from_static(PATH);
+    *request.headers_mut() = headers;
     let upgrading = async {
         let answer = send_request(wire, url, request).await.map_err(|_| UpgradeError::Broken)?;
         if let Some(why) = proxy_failure(&answer) {
@@ -170,7 +171,8 @@ pub(super) fn accept<F: Future<Output = ()> + Send>(
 ) -> Option<Response<Body>> {
     (request.uri().path() == PATH && has_protocol(request.headers(), protocol)).then_some(())?;
     let exit = request.extensions_mut().remove::<Upgrade>()?;
-    let (headers, upgrade) = (request.headers().clone(), hyper::upgrade::on(request));
+    let headers = request.headers().clone();
+    let upgrade = hyper::upgrade::on(request);
     exit.take_over(async move {
         if let Ok(upgraded) = upgrade.await {
             serve(headers, TokioIo::new(upgraded)).await;

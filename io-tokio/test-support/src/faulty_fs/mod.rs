@@ -140,7 +140,8 @@ impl FaultyFs {
     /// Ends the freeze. Blocked calls fail: their processes must be dead, or about to be.
     pub fn unfreeze(&self) {
         let mut state = self.state();
-        (state.moment, state.is_frozen) = (None, false);
+        state.moment = None;
+        state.is_frozen = false;
         self.shared.changed.notify_all();
     }
 

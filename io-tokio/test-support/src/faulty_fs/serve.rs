@@ -52,7 +52,8 @@ impl Server {
         if let Some(left) = counted {
             *left = left.saturating_sub(1);
             if *left == 0 {
-                (state.moment, state.is_frozen) = (None, true);
+                state.moment = None;
+                state.is_frozen = true;
                 self.shared.changed.notify_all();
             }
         }
@@ -242,7 +243,8 @@ impl Filesystem for Server {
         let kind = Kind::File(Held::<Bytes>::default(), 0);
         match self.make(parent, name, Node { mode: permissions(mode, umask), kind }) {
             Ok(attributes) => {
-                let (handle, flags) = (FileHandle(0), FopenFlags::FOPEN_DIRECT_IO);
+                let handle = FileHandle(0);
+                let flags = FopenFlags::FOPEN_DIRECT_IO;
                 reply.created(&NOT_KEPT, &attributes, Generation(0), handle, flags);
             }
             Err(error) => reply.error(error),
@@ -347,7 +349,8 @@ impl Filesystem for Server {
     }
 
     fn statfs(&self, _req: &Request, _ino: INodeNo, reply: ReplyStatfs) {
-        let (free, page) = (DISK_PAGES / 2, PAGE_BYTES as u32);
+        let free = DISK_PAGES / 2;
+        let page = PAGE_BYTES as u32;
         reply.statfs(DISK_PAGES, free, free, DISK_PAGES, DISK_PAGES, page, 255, page);
     }
 

@@ -124,7 +124,8 @@ impl LoadTest {
 
     /// Puts a key in each turn of a run; every connection has one put at a time.
     async fn put_all(&self, limits: RunLimits, key_bytes: usize, value_bytes: usize) -> Results {
-        let (run, stats) = (BenchRun::started(limits), RefCell::new(Stats::default()));
+        let run = BenchRun::started(limits);
+        let stats = RefCell::new(Stats::default());
         let value = Bytes::from(vec![0; value_bytes]);
         let put = async |client: &Client| {
             while run.turn().await.is_some() {

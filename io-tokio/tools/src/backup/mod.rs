@@ -80,7 +80,8 @@ struct Source {
 impl Source {
     fn open(&self) -> Result<Archive, Failure> {
         let location = Location::parse(&self.url).map_err(Failure::usage)?;
-        let (key_file, timeline) = (self.backup_key_file.as_deref(), self.timeline.as_deref());
+        let key_file = self.backup_key_file.as_deref();
+        let timeline = self.timeline.as_deref();
         Ok(Archive::open(&location, key_file, timeline, &Caller::Command(with_progress))?)
     }
 }

@@ -50,10 +50,12 @@ fn selected(selection: &Selection, place: RowKey, value: &Bytes) -> Option<KeyVa
 }
 
 pub(super) fn history(args: &History) -> Result<(), Failure> {
-    let (selection, is_json) = (args.keys.selection()?, past::is_json(&args.write_out)?);
+    let selection = args.keys.selection()?;
+    let is_json = past::is_json(&args.write_out)?;
     let archive = args.source.open()?;
     let timeline = archive.choose(Wanted::Newest, None)?;
-    let (catalog, contents) = (archive.catalog(timeline, &[])?, archive.contents(timeline)?);
+    let catalog = archive.catalog(timeline, &[])?;
+    let contents = archive.contents(timeline)?;
     if let Some(from) = contents.mixed_from() {
         return Err(Failure::new(explain::mixed(from)));
     }
@@ -105,7 +107,8 @@ fn visit_base(
 }
 
 pub(super) fn undo(args: &Undo, cluster: &Cluster) -> Result<(), Failure> {
-    let (selection, wanted) = (args.keys.selection()?, args.when.wanted()?);
+    let selection = args.keys.selection()?;
+    let wanted = args.when.wanted()?;
     if wanted == Wanted::Newest {
         return Err(Failure::usage("set --to-rev or --at; `history` shows revisions and times"));
     }
@@ -116,12 +119,14 @@ pub(super) fn undo(args: &Undo, cluster: &Cluster) -> Result<(), Failure> {
              --to-rev that the plan named",
         ));
     }
-    let (live, mut archive) = (cluster.live()?, args.source.open()?);
+    let live = cluster.live()?;
+    let mut archive = args.source.open()?;
     let timeline = archive.choose(wanted, live.timeline)?;
     let old =
         archive.with_rows((timeline, wanted), backup::History::Kept, |archive, found, rows| {
             // Unlike a restore, this can ask whether the cluster was idle after the backup's end.
-            let (contents, point) = (archive.contents(timeline)?, rows.point());
+            let contents = archive.contents(timeline)?;
+            let point = rows.point();
             let is_behind = live.timeline.is_none_or(|id| id == timeline.id)
                 && contents.last().revision == point.revision
                 && live.revision > point.revision;
@@ -144,7 +149,8 @@ pub(super) fn undo(args: &Undo, cluster: &Cluster) -> Result<(), Failure> {
             })?;
             eprintln!("going back to {} of timeline {timeline}", show(point));
             if is_relative && !args.flags.is_done {
-                let (revision, flag) = (point.revision, archive.flag_for(timeline));
+                let revision = point.revision;
+                let flag = archive.flag_for(timeline);
                 eprintln!("to keep this plan, replace --at by --to-rev {revision}{flag}");
             }
             Ok(old)

@@ -51,7 +51,8 @@ pub(super) fn restore(args: &Arguments) -> Result<(), Failure> {
     }
     let member =
         args.snapshot.is_none().then(|| NewMember::check(&args.destination, Called::Quorate));
-    let (member, wanted) = (member.transpose()?, args.when.wanted()?);
+    let member = member.transpose()?;
+    let wanted = args.when.wanted()?;
     let mut archive = args.source.open()?;
     let timeline = archive.choose(wanted, None)?;
     let has_peers = member.as_ref().is_some_and(NewMember::has_peers);
@@ -118,7 +119,8 @@ fn setting_for_join(archive: &Archive, timeline: Timeline, wanted: Wanted) -> Op
 /// Says what a restore reads.
 fn sources(route: &Route) -> String {
     let objects = route.base.parts.iter().chain(&route.segments);
-    let (count, bytes) = (route.segments.len(), show_bytes(objects.map(|it| it.bytes).sum()));
+    let count = route.segments.len();
+    let bytes = show_bytes(objects.map(|it| it.bytes).sum());
     format!("from the base at revision {} and {count} segments, {bytes}", route.base.point.revision)
 }
 

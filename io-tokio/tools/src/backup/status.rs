@@ -41,7 +41,8 @@ pub(super) fn status(args: &Arguments) -> Result<(), Failure> {
     let is_json = is_json(&args.write_out)?;
     let archive = args.source.open()?;
     let timelines = archive.in_order();
-    let (mut text, mut list) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut list = Vec::new();
     for &timeline in &timelines {
         let contents = archive.contents(timeline)?;
         let objects = &contents.objects;
@@ -71,7 +72,8 @@ pub(super) fn status(args: &Arguments) -> Result<(), Failure> {
         }));
     }
     let ends = timelines.iter().filter_map(|it| archive.contents(*it).ok()?.objects.last());
-    let (newest_ms, now_ms) = (ends.map(|it| it.name.last.time_ms).max().unwrap_or(0), now_ms());
+    let newest_ms = ends.map(|it| it.name.last.time_ms).max().unwrap_or(0);
+    let now_ms = now_ms();
     let age = now_ms.cast_signed().saturating_sub_unsigned(newest_ms) / 1_000;
     let shown = time::distance(newest_ms, now_ms);
     text += &match age {
@@ -105,7 +107,8 @@ pub(super) fn describe(contents: &Contents, catalog: &Catalog) -> String {
         if let Some(before) = before.replace(span).filter(is_apart) {
             let is_lost = before_losses.contains(&before);
             let why = if is_lost { "lost are" } else { "the cluster could not back up" };
-            let (from, until) = (before.last().revision, span.first().revision);
+            let from = before.last().revision;
+            let until = span.first().revision;
             lines.push(format!("gap   {why} the states between revisions {from} and {until}"));
         }
         lines.push(format!("span  {} to {}", show(span.first()), show(span.last())));
@@ -122,7 +125,8 @@ pub(super) fn describe(contents: &Contents, catalog: &Catalog) -> String {
 
 /// The time from the first span to the last, filled where it can be restored.
 fn bar(spans: &[Span]) -> Option<String> {
-    let (start, end) = (spans.first()?.first().time_ms, spans.last()?.last().time_ms);
+    let start = spans.first()?.first().time_ms;
+    let end = spans.last()?.last().time_ms;
     let cell = |ms: u64| {
         let scaled =
             u128::from(ms.clamp(start, end.max(start)) - start) * u128::from(BAR_WIDTH - 1);

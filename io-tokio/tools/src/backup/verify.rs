@@ -47,14 +47,16 @@ pub(super) fn verify(
     cluster: impl FnOnce() -> Result<Cluster, Failure>,
 ) -> Result<(), Failure> {
     let live = args.live.then(|| hash(&cluster()?)).transpose()?;
-    let (since, mut opened) = (Instant::now(), args.source.open());
+    let since = Instant::now();
+    let mut opened = args.source.open();
     while let Some(live) = live.as_ref().filter(|_| since.elapsed() < LAG_MAX)
         && !opened.as_ref().is_ok_and(|archive| has_reached(archive, live))
     {
         std::thread::sleep(POLL_INTERVAL);
         opened = args.source.open();
     }
-    let (mut archive, mut count) = (opened?, 0);
+    let mut archive = opened?;
+    let mut count = 0;
     // Other timelines may have other keys, and say nothing about this cluster.
     let timelines = match live.as_ref().and_then(|live| live.timeline) {
         None => archive.in_order(),
@@ -67,9 +69,10 @@ pub(super) fn verify(
             archive.reload()?;
             damage.retain(|fault| fault.object().is_some_and(|name| archive.has(name)));
         }
-        let (catalog, contents) =
-            (archive.catalog(timeline, &damage)?, archive.contents(timeline)?);
-        let (objects, lines) = (catalog.objects.len(), describe(contents, &catalog));
+        let catalog = archive.catalog(timeline, &damage)?;
+        let contents = archive.contents(timeline)?;
+        let objects = catalog.objects.len();
+        let lines = describe(contents, &catalog);
         print(format!("timeline {timeline}: {objects} objects\n{lines}").as_bytes())?;
         count += problems(contents, &catalog).len();
     }

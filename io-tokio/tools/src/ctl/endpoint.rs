@@ -155,7 +155,9 @@ impl FailedLogins {
 }
 
 async fn status(scope: &Scope, session: &Session) -> Result<(), Failure> {
-    let (mut found, mut is_whole, mut logins) = (Vec::new(), true, FailedLogins::default());
+    let mut found = Vec::new();
+    let mut is_whole = true;
+    let mut logins = FailedLogins::default();
     for endpoint in endpoints(scope, session).await? {
         let Some(client) = logins.client_of(&endpoint, session).await else { continue };
         match client.send(session.within(), &StatusRequest {}).await {
@@ -174,7 +176,9 @@ async fn status(scope: &Scope, session: &Session) -> Result<(), Failure> {
 }
 
 async fn hash_kv(revision: i64, scope: &Scope, session: &Session) -> Result<(), Failure> {
-    let (mut found, mut last, mut logins) = (Vec::new(), None, FailedLogins::default());
+    let mut found = Vec::new();
+    let mut last = None;
+    let mut logins = FailedLogins::default();
     let request = HashKvRequest { revision };
     for endpoint in endpoints(scope, session).await? {
         let Some(client) = logins.client_of(&endpoint, session).await else { continue };
@@ -204,7 +208,8 @@ pub(super) struct Defrag {
 
 /// Runs `defrag` on one endpoint after the other.
 pub(super) async fn defragment(args: Defrag, session: &Session) -> Result<(), Failure> {
-    let (mut is_whole, mut logins) = (true, FailedLogins::default());
+    let mut is_whole = true;
+    let mut logins = FailedLogins::default();
     for endpoint in endpoints(&args.scope, session).await? {
         let Some(client) = logins.client_of(&endpoint, session).await else { continue };
         let started = Instant::now();
@@ -248,7 +253,8 @@ pub(super) async fn alarm(command: Alarm, session: &Session) -> Result<(), Failu
         let alarms = std::mem::take(&mut answer).alarms;
         for found in alarms {
             let kind = AlarmType::try_from(found.alarm).unwrap_or(AlarmType::None);
-            let (off, member) = (AlarmAction::Deactivate, found.member_id);
+            let off = AlarmAction::Deactivate;
+            let member = found.member_id;
             let disarmed = alarm_call(off, member, kind, &client, session).await?;
             answer.alarms.extend(disarmed.alarms);
         }

@@ -93,7 +93,8 @@ struct Size(u64);
 fn parse_size(word: &str) -> Result<Size, String> {
     let wrong = || "write a size such as 500kB, 100MB, 1.5GB or 8GiB".to_owned();
     let unit = word.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
-    let (digits, unit) = (&word[..word.len() - unit.len()], unit.trim_start());
+    let digits = &word[..word.len() - unit.len()];
+    let unit = unit.trim_start();
     let number: f64 = digits.parse().map_err(|_| wrong())?;
     let factor = bytes_per_unit(unit).ok_or_else(wrong)?;
     let bytes = (number * factor).round();

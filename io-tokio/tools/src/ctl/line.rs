@@ -59,7 +59,9 @@ pub(super) fn parse_compare(line: &str) -> Result<Compare, Failure> {
     let (key, op, value) = parse_parts(rest);
     let (Some(key), Some(op), Some(value)) = (&key, op, &value) else {
         let [key, value] = [key, value].map(Option::unwrap_or_default);
-        let (key, op, value) = (quote(&key), op.unwrap_or_default(), quote(&value));
+        let key = quote(&key);
+        let op = op.unwrap_or_default();
+        let value = quote(&value);
         return Err(malformed(format!("; got {target}({key}) {op} {value}")));
     };
     let invalid = |_| Failure::input(format!("invalid txn compare request: {line}"));

@@ -28,7 +28,8 @@ pub(super) async fn run(mut args: Arguments, session: &Session) -> Result<(), Fa
     }
     let is_json = is_json(&session.globals.write_out)?;
     let until = if request.level.is_empty() { "" } else { ", until the member restarts" };
-    let (mut found, mut result) = (Vec::new(), Ok(()));
+    let mut found = Vec::new();
+    let mut result = Ok(());
     for endpoint in endpoints(&args.scope, session).await? {
         let name = word(&endpoint);
         match call(&endpoint, &request, session).await {

@@ -197,7 +197,8 @@ pub(super) async fn move_leader(operands: &[OsString], session: &Session) -> Res
             continue;
         }
         let answer = client.send(session.within(), &MoveLeaderRequest { target_id }).await?;
-        let (from, to) = (status.leader, target_id);
+        let from = status.leader;
+        let to = target_id;
         let text = format!("Leadership transferred from {from:x} to {to:x}\n");
         return session.printer()?.print(&Summarized::new(&answer, text));
     }

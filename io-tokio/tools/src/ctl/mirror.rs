@@ -137,7 +137,8 @@ impl Mirror {
         while let Some(request) = pages.request() {
             let page = self.from.send_until_answered(request).await?;
             for kv in pages.advance(&page) {
-                let (key, value) = (self.renamed(&kv.key), kv.value.clone());
+                let key = self.renamed(&kv.key);
+                let value = kv.value.clone();
                 self.to
                     .send_until_answered(&PutRequest { key, value, ..PutRequest::default() })
                     .await?;

@@ -151,7 +151,8 @@ fn run(
             return reply(format!("{what}\n\n{}", manual.options()));
         }
         Command::Version(_) => {
-            let (etcd, api) = (version::ETCD, version::minor(version::ETCD));
+            let etcd = version::ETCD;
+            let api = version::minor(version::ETCD);
             return reply(format!("etcdctl version: {etcd}\nAPI version: {api}\n"));
         }
         Command::Completion(operands) => {

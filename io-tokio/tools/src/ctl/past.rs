@@ -105,7 +105,8 @@ async fn read_at(
 
 /// Runs `undo`.
 pub(super) async fn undo_to_revision(args: Undo, session: &Session) -> Result<(), Failure> {
-    let (selection, revision) = (args.keys.selection()?, required("to-rev", args.to_rev)?);
+    let selection = args.keys.selection()?;
+    let revision = required("to-rev", args.to_rev)?;
     let client = session.client().await?;
     let old = read_at(&selection, &client, session, revision).await?;
     undo(&client, session, &selection, &old, &args.flags).await
@@ -113,7 +114,8 @@ pub(super) async fn undo_to_revision(args: Undo, session: &Session) -> Result<()
 
 /// Runs `diff`.
 pub(super) async fn diff(args: Diff, session: &Session) -> Result<(), Failure> {
-    let (selection, from) = (args.keys.selection()?, required("from-rev", args.from_rev)?);
+    let selection = args.keys.selection()?;
+    let from = required("from-rev", args.from_rev)?;
     let is_json = is_json(&session.globals.write_out)?;
     let client = session.client().await?;
     let old = read_at(&selection, &client, session, from).await?;
@@ -126,7 +128,8 @@ pub(super) async fn diff(args: Diff, session: &Session) -> Result<(), Failure> {
 
 /// Runs `history`.
 pub(super) async fn history(args: History, session: &Session) -> Result<(), Failure> {
-    let (selection, is_json) = (args.keys.selection()?, is_json(&session.globals.write_out)?);
+    let selection = args.keys.selection()?;
+    let is_json = is_json(&session.globals.write_out)?;
     let show = |kv, is_deletion| {
         let mut version = Version::of(kv, is_deletion);
         version.has_value = !args.keys_only;
@@ -138,7 +141,8 @@ pub(super) async fn history(args: History, session: &Session) -> Result<(), Fail
     let mut create = WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
     let progress = Progress::default();
     let mut changes = Follower::new(&client, create.clone(), progress.clone());
-    let (mut has_begun, mut quiet) = (false, 0);
+    let mut has_begun = false;
+    let mut quiet = 0;
     loop {
         let ask = async {
             loop {
@@ -175,7 +179,8 @@ pub(super) async fn history(args: History, session: &Session) -> Result<(), Fail
         for event in answer.events {
             let is_deletion = event.r#type() == EventType::Delete;
             let kv = event.kv.unwrap_or_default();
-            (reached, has_begun) = (kv.mod_revision, true);
+            reached = kv.mod_revision;
+            has_begun = true;
             if reached <= newest && selection.has(&kv.key) {
                 show(kv, is_deletion)?;
             }

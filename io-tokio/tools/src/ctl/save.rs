@@ -50,7 +50,8 @@ async fn fetch(client: &Client, path: &Path) -> Result<(u64, String), String> {
     let connection = client.line().await;
     let answer = connection.maintenance().snapshot(SnapshotRequest {}).await;
     let mut messages = answer.map_err(|status| format_status(&status))?.into_inner();
-    let (mut bytes, mut version) = (0, String::new());
+    let mut bytes = 0;
+    let mut version = String::new();
     while let Some(message) = messages.message().await.map_err(|status| format_status(&status))? {
         file.write(&message.blob)?;
         bytes += message.blob.len() as u64;

@@ -126,7 +126,8 @@ async fn follow_orders(command: Pid) -> io::Result<ExitStatus> {
     let mut orders = pipe::Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?;
     let mut child_ended = signal(SignalKind::child())?;
     let mut status = ExitStatus::from_raw(Signal::KILL.as_raw());
-    let (mut is_stopping, mut step) = (false, pin!(terminate_next()));
+    let mut is_stopping = false;
+    let mut step = pin!(terminate_next());
     while let Ok(ended) = wait(WaitOptions::NOHANG) {
         match ended {
             Some((process, ended)) if process == command => {

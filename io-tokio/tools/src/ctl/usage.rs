@@ -92,7 +92,8 @@ fn next_step(total: &Sizes) -> String {
 
 /// Runs `clients`.
 pub(super) async fn clients(args: Clients, session: &Session) -> Result<(), Failure> {
-    let (rows, is_json) = (check_rows(args.rows)?, is_json(&session.globals.write_out)?);
+    let rows = check_rows(args.rows)?;
+    let is_json = is_json(&session.globals.write_out)?;
     // The client with the most of one figure need not be among the rows of the table.
     let rows_max = if is_json { rows } else { ROWS_MAX };
     let request = ClientsRequest { rows_max, seconds: check_since(args.since)? };

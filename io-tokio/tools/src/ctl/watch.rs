@@ -248,7 +248,8 @@ async fn take(
                 return Ok(());
             }
             let wanted = parse_typed(&words, called)?;
-            let (watching, progress) = (Rc::clone(watching), Progress::default());
+            let watching = Rc::clone(watching);
+            let progress = Progress::default();
             running.push(progress.clone());
             tokio::task::spawn_local(async move {
                 if let Err(failure) = watching.follow(wanted, progress).await {

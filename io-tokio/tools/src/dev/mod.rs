@@ -141,7 +141,8 @@ async fn run(arguments: &Arguments) -> Result<u8, Failure> {
 }
 
 fn announcement(cluster: &Cluster, is_json: bool) -> String {
-    let (endpoints, console) = (cluster.endpoints(), cluster.console().unwrap_or_default());
+    let endpoints = cluster.endpoints();
+    let console = cluster.console().unwrap_or_default();
     match is_json {
         true => format!("{}\n", serde_json::json!({ "endpoints": endpoints, "console": console })),
         false => format!("ETCDCTL_ENDPOINTS={}\nconsole: {console}\n", endpoints.join(",")),

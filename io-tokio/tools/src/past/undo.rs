@@ -98,7 +98,8 @@ pub(crate) async fn undo(
     let mut written = steps.len();
     if flags.is_done {
         let refused = carry_out(client, session, &steps).await?;
-        (written, conflicts) = (written - refused, conflicts + refused);
+        written = written - refused;
+        conflicts = conflicts + refused;
     }
     let state = if flags.is_done { "put back" } else { "to put back" };
     let mut summary = format!("{state}: {written}, conflicts: {conflicts}");
@@ -146,7 +147,8 @@ impl Plan {
         let (action, request) = match old {
             Some(KeyValue { value, lease, .. }) => {
                 let lease = if has_lease { *lease } else { 0 };
-                let (key, value) = (key.clone(), value.clone());
+                let key = key.clone();
+                let value = value.clone();
                 let put = PutRequest { key, value, lease, ..Default::default() };
                 (if present.is_some() { "revert" } else { "restore" }, Request::RequestPut(put))
             }
@@ -163,7 +165,8 @@ impl Plan {
 
 /// Returns the number of steps whose guard failed.
 async fn carry_out(client: &Client, session: &Session, steps: &[Step]) -> Result<usize, Failure> {
-    let (mut refused, mut progress) = (0, Progress::new("keys written", steps.len()));
+    let mut refused = 0;
+    let mut progress = Progress::new("keys written", steps.len());
     let mut batches: Vec<&[Step]> = steps.chunks(TXN_OPS_MAX).rev().collect();
     while let Some(batch) = batches.pop() {
         let txn = transaction(batch);

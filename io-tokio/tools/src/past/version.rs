@@ -34,11 +34,13 @@ impl Version {
     }
 
     pub(crate) fn print(&self, is_json: bool) -> Result<(), Failure> {
-        let (kv, action) = (&self.kv, if self.is_deletion { "delete" } else { "put" });
+        let kv = &self.kv;
+        let action = if self.is_deletion { "delete" } else { "put" };
         if is_json {
             let mut line = json!({ "action": action, "kv": as_json(kv, self.has_value) });
             if let Some((time, user)) = &self.origin {
-                (line["time"], line["user"]) = (json!(time), json!(user));
+                line["time"] = json!(time);
+                line["user"] = json!(user);
             }
             return print(format!("{line}\n").as_bytes());
         }
@@ -75,6 +77,7 @@ fn as_json(kv: &KeyValue, has_value: bool) -> Value {
     if has_value {
         json["value"] = STANDARD.encode(&kv.value).into();
     }
-    (json["mod_revision"], json["lease"]) = (kv.mod_revision.into(), kv.lease.into());
+    json["mod_revision"] = kv.mod_revision.into();
+    json["lease"] = kv.lease.into();
     json
 }

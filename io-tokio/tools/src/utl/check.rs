@@ -59,7 +59,9 @@ fn check_store(readable: &Readable) -> Result<(SnapshotMetadata, Arc<dyn StateRe
 }
 
 fn check_table(rows: &dyn StateRead, table: Table) -> Result<(), Failure> {
-    let (mut count, mut bytes, mut reported_at) = (0_u64, 0_u64, Instant::now());
+    let mut count = 0_u64;
+    let mut bytes = 0_u64;
+    let mut reported_at = Instant::now();
     rows.scan(table, &[], &[], &mut |key, value| {
         count += 1;
         bytes += (key.len() + value.len()) as u64;

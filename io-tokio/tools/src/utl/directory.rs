@@ -56,7 +56,8 @@ impl Readable {
         let copied = copy_to(&std::env::temp_dir())
             .or_else(|error| output.and_then(Path::parent).map_or(Err(error), &copy_to));
         let copy = copied.map_err(|error| {
-            let (store, advice) = (store.display(), "set TMPDIR to a writable folder with room");
+            let store = store.display();
+            let advice = "set TMPDIR to a writable folder with room";
             Failure::new(format!("cannot copy the read-only store {store}: {error}; {advice}"))
         })?;
         eprintln!("{} is read-only: reading a copy in {}", store.display(), copy.path().display());
@@ -80,7 +81,8 @@ impl Readable {
 fn copy_store(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let name = entry?.file_name();
-        let (source, target) = (from.join(&name), to.join(&name));
+        let source = from.join(&name);
+        let target = to.join(&name);
         if source.is_dir() {
             fs::create_dir(&target)?;
             copy_store(&source, &target)?;
@@ -117,7 +119,8 @@ pub(super) fn defragment(data_dir: &Path, timeout: Duration) -> Result<String, F
     let before = store.size().allocated;
     store.defragment()(CompactionPriority::AtOnce)?;
     let after = store.size().allocated;
-    let (before, after) = (show_bytes(before), show_bytes(after));
+    let before = show_bytes(before);
+    let after = show_bytes(after);
     eprintln!("finished defragmenting directory: {before} before, {after} now");
     Ok(String::new())
 }

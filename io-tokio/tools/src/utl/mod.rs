@@ -122,7 +122,8 @@ fn run(args: Arguments, called: Called) -> Result<String, Failure> {
             crate::completion::complete(&declared(name), &words)
         }
         Command::Version => {
-            let (etcd, api) = (version::ETCD, version::minor(version::ETCD));
+            let etcd = version::ETCD;
+            let api = version::minor(version::ETCD);
             Ok(format!("etcdutl version: {etcd}\nAPI version: {api}\n"))
         }
     }

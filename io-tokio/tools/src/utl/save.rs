@@ -26,14 +26,16 @@ pub(super) fn save(
     timeout: Duration,
 ) -> Result<String, Failure> {
     let readable = directory::Readable::lock(data_dir, wal_dir, Some(path), timeout)?;
-    let (dir, rows) = (&readable.dir, readable.rows()?);
+    let dir = &readable.dir;
+    let rows = readable.rows()?;
     let stored = stored_metadata(&*rows)?;
     let (MemberIdentity { member, cluster }, log, _) = wal::read(dir.wal(), &stored)?;
     let config = Config::of(member, cluster);
     let replayed =
         Replayed::of(&config, (&stored, rows), &log.load(&stored)?).map_err(Failure::new)?;
     save_rows(path, &replayed.rows)?;
-    let ((index, term), revision) = (replayed.last, replayed.view.kv().revision());
+    let (index, term) = replayed.last;
+    let revision = replayed.view.kv().revision();
     eprintln!("saved member {member} at term {term}, entry {index}, revision {revision}");
     Ok(format!("Snapshot saved at {}\n", path.display()))
 }

@@ -57,7 +57,8 @@ pub(super) fn measure(args: &MutantsArgs) -> io::Result<Found> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let number = args.sample.unwrap_or(now.as_secs());
     let sources = sample::Sources::read(checkout.root(), &args.within)?;
-    let (count, all) = (usize::from(args.count), sources.mutants());
+    let count = usize::from(args.count);
+    let all = sources.mutants();
     say_error(&format!("sample {number}: building {count} of {all} mutants, for some minutes"));
     let (binary, mutants) = sources.build_sample(&checkout, number, count)?;
     let run = |seed, on: &[usize]| run_trial(&binary, seed, on);

@@ -27,7 +27,8 @@ pub(super) fn table(mutants: &[Mutant], scores: &[Score]) -> String {
 /// The number of mutants that got at least as far as each stage.
 pub(super) fn totals(scores: &[Score], seeds: u64) -> String {
     let from = |least: Score| scores.iter().filter(|score| **score >= least).count();
-    let (reached, changed) = (from(Score::Reached), from(Score::Missed(0)));
+    let reached = from(Score::Reached);
+    let changed = from(Score::Missed(0));
     let noticed = from(Score::Noticed(0, String::new()));
     format!(
         "mutants        {}\nreached        {reached}\nchanged a run  {changed}\n\

@@ -41,7 +41,8 @@ pub(super) struct Sources {
 impl Sources {
     /// Reads the files whose path contains a text.
     pub(super) fn read(root: &Path, within: &str) -> io::Result<Self> {
-        let (mut texts, mut paths) = (BTreeMap::new(), vec![PathBuf::from("core/src")]);
+        let mut texts = BTreeMap::new();
+        let mut paths = vec![PathBuf::from("core/src")];
         while let Some(path) = paths.pop() {
             if LEFT_OUT.iter().any(|name| path.file_stem().is_some_and(|stem| stem == *name)) {
                 continue;

@@ -59,7 +59,9 @@ pub(super) fn score_all(
     run: &Run,
 ) -> io::Result<(Vec<Score>, u64)> {
     let all = Scores { scores: Mutex::new(vec![Score::NotReached; count]), run };
-    let (each_minute, done, error) = (EachMinute::start(), AtomicU64::new(0), Mutex::new(None));
+    let each_minute = EachMinute::start();
+    let done = AtomicU64::new(0);
+    let error = Mutex::new(None);
     run_until(jobs, 0..seeds, |seed| {
         let failed = all.score_seed(seed).map_err(|it| *lock(&error) = Some(it)).is_err();
         let done = done.fetch_add(1, Ordering::Relaxed) + 1;

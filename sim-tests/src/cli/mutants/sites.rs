@@ -109,7 +109,8 @@ pub(super) fn apply(text: &str, sites: &[(usize, &Site)]) -> String {
         edits.push((end..end, -depth, after));
     }
     edits.sort_by_key(|(bytes, order, _)| (bytes.start, *order));
-    let (mut changed, mut copied) = (String::new(), 0);
+    let mut changed = String::new();
+    let mut copied = 0;
     for (bytes, _, new) in edits {
         changed += &text[copied..bytes.start];
         changed += &new;
@@ -130,7 +131,8 @@ struct Finder {
 impl Finder {
     fn add(&mut self, change: Change, node: &impl Spanned, operator: Range<usize>) {
         let Some(function) = self.function.clone() else { return };
-        let (bytes, line) = (node.span().byte_range(), node.span().start().line);
+        let bytes = node.span().byte_range();
+        let line = node.span().start().line;
         self.sites.push(Site { change, bytes, operator, line, function });
     }
 

@@ -201,10 +201,13 @@ impl Process for Member {
     fn check(&self) -> Result<Summary, Violation> {
         if let Some(replica) = self.replica.as_ref().filter(|_| !self.is_undrained) {
             replica.check_invariants();
-            let (counted, expected) = (replica.conf_state(), &self.counted.conf_state);
+            let counted = replica.conf_state();
+            let expected = &self.counted.conf_state;
             require(counted == *expected, || {
-                let (counted, expected) = (describe_members(&counted), describe_members(expected));
-                let (id, index) = (self.id, self.counted.index);
+                let counted = describe_members(&counted);
+                let expected = describe_members(expected);
+                let id = self.id;
+                let index = self.counted.index;
                 format!("raft on member {id} has {counted}, but entry {index} leaves {expected}")
             })?;
         }
@@ -244,8 +247,10 @@ impl Member {
     }
 
     fn open(&mut self, id: u64, founders: u64) -> Result<(), Violation> {
-        (self.id, self.boot) = (id, self.boot + 1);
-        (self.applied, self.counted) = (self.stored.clone(), self.stored.clone());
+        self.id = id;
+        self.boot = self.boot + 1;
+        self.applied = self.stored.clone();
+        self.counted = self.stored.clone();
         // A log starts over behind a snapshot that only the store had taken before the crash.
         let is_other = |it: &Entry| it.index == self.stored.index && it.term != self.stored.term;
         if self.persisted() < self.stored.index || self.disk.log.entries.iter().any(is_other) {
@@ -253,11 +258,14 @@ impl Member {
                 .persist(Persist { snapshot: Some(self.stored.clone()), ..Persist::default() });
         }
         let mut config = Config::shipped();
-        (config.member, config.cluster) = (id_of(id), CLUSTER);
+        config.member = id_of(id);
+        config.cluster = CLUSTER;
         let peer = |id| Peer { id: id_of(id), name: String::new(), peer_urls: Vec::new() };
         config.bootstrap = (1..=founders).filter(|_| id <= founders).map(peer).collect();
-        (config.heartbeat_interval, config.election_timeout) = (TICK, ELECTION_TICKS * TICK);
-        (config.boot, config.stands_first) = (self.boot, id == 1);
+        config.heartbeat_interval = TICK;
+        config.election_timeout = ELECTION_TICKS * TICK;
+        config.boot = self.boot;
+        config.stands_first = id == 1;
         config.snapshot_catchup_entries = 0;
         let replica = Replica::open(&config, self.stored.clone(), self.disk.log.clone(), self.now);
         self.replica = Some(replica.map_err(|fault| format!("member {id} cannot open: {fault}"))?);
@@ -374,11 +382,13 @@ impl Member {
             })?;
             effects.claims.push(claim_position(&metadata));
             effects.has_installed = true;
-            (self.stored, self.applied) = (metadata.clone(), metadata);
+            self.stored = metadata.clone();
+            self.applied = metadata;
             self.report(ToReplica::Applied { index: self.applied.index, digest: 0 });
             return Ok(None);
         }
-        let (before, mut number) = (self.disk.log.hard_state, None);
+        let before = self.disk.log.hard_state;
+        let mut number = None;
         for item in self.log_queue.drain(..count) {
             match item {
                 LogItem::Batch(batch) => {
@@ -409,7 +419,9 @@ impl Member {
             }
             None => (EntryKind::Normal, format!("m{}", self.id).into_bytes()),
         };
-        let (id, data, in_term) = (RequestId(1), data.into(), self.role.term);
+        let id = RequestId(1);
+        let data = data.into();
+        let in_term = self.role.term;
         self.report(ToReplica::Propose { id, data, kind, in_term, may_forward: true });
     }
 
@@ -426,7 +438,8 @@ impl Member {
             }
             ToState::TakeSnapshot => {
                 let rows: Arc<dyn StateRead> = Arc::new(Rows::default());
-                let (metadata, snapshot) = (self.applied.clone(), rows.into());
+                let metadata = self.applied.clone();
+                let snapshot = rows.into();
                 self.report(ToReplica::SnapshotTaken { metadata, snapshot });
             }
             _ => {}
@@ -442,10 +455,13 @@ impl Member {
             return Ok(());
         }
         require(index == self.applied.index.next() && index <= self.persisted(), || {
-            let (id, applied, persisted) = (self.id, self.applied.index, self.persisted());
+            let id = self.id;
+            let applied = self.applied.index;
+            let persisted = self.persisted();
             format!("member {id} applies entry {index} after {applied}; its log has {persisted}")
         })?;
-        (self.applied.index, self.applied.term) = (index, term);
+        self.applied.index = index;
+        self.applied.term = term;
         if kind == EntryKind::ConfChange {
             let change = ConfChange::decode(data.clone()).map_err(|error| error.to_string())?;
             apply_change(&mut self.applied.conf_state, &change);

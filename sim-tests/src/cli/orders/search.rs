@@ -198,8 +198,9 @@ impl<M: Model> Search<'_, M> {
         is_deviation: bool,
     ) -> Result<(M::State, Path<M::Action>), Failure> {
         self.counts.transitions += 1;
-        let (mut state, before, from) =
-            (visit.state.clone(), visit.path.clone(), visit.fingerprint);
+        let mut state = visit.state.clone();
+        let before = visit.path.clone();
+        let from = visit.fingerprint;
         let number = before.as_ref().map_or(1, |step| step.number + 1);
         let path = Some(Rc::new(Step { before, action, is_deviation, from, number }));
         match self.apply(&mut state, action) {
@@ -215,7 +216,8 @@ impl<M: Model> Search<'_, M> {
     /// Takes the steps of a run again, to describe each one in its state.
     fn explain(&mut self, violation: Violation, path: &Path<M::Action>) -> Failure {
         let steps: Vec<_> = backwards(path).collect();
-        let (mut state, mut trace) = (M::State::default(), Vec::new());
+        let mut state = M::State::default();
+        let mut trace = Vec::new();
         for step in steps.into_iter().rev() {
             let sign = if step.is_deviation { '*' } else { ' ' };
             let text = self.model.describe(&state, step.action);

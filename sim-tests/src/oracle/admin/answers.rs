@@ -118,7 +118,8 @@ impl OpenCall {
 
     /// Whether the answer to a membership change shows these members, and they have the change.
     fn explains_change(&self, response: &Response, cluster: &Cluster) -> bool {
-        let (members, change) = (cluster.members.shown(), change_of(&self.request));
+        let members = cluster.members.shown();
+        let change = change_of(&self.request);
         let known = members.iter().find(|it| change.is_some_and(|(_, id, _)| id == it.id));
         let has_urls = known.map(|it| &it.peer_ur_ls[..]) == change.map(|(.., urls)| urls);
         match response {

@@ -42,14 +42,16 @@ pub(super) fn check(
     of: &Followers,
     rules: Rules,
 ) -> Result<(), Refusal> {
-    let (id, members) = (change.node_id, list.shown());
+    let id = change.node_id;
+    let members = list.shown();
     let (learners, voters): (Vec<_>, Vec<_>) = members.iter().partition(|it| it.is_learner);
     let others: Vec<&Member> = voters.iter().copied().filter(|it| it.id != id).collect();
     let started = others.iter().filter(|it| !it.name.is_empty()).count();
     let active = others.iter().filter(|it| of.active.contains(&MemberId(it.id))).count();
     let demand = |holds: bool, refusal| if holds { Ok(()) } else { Err(refusal) };
     let if_strict = |holds: bool, refusal| demand(holds || !rules.is_strict, refusal);
-    let (quorum_with, quorum_without) = (others.len().div_ceil(2) + 1, others.len() / 2 + 1);
+    let quorum_with = others.len().div_ceil(2) + 1;
+    let quorum_without = others.len() / 2 + 1;
     match change.r#type() {
         Kind::ConfChangeAddNode if learners.iter().any(|it| it.id == id) => {
             let is_ready = [&of.active, &of.in_sync].iter().all(|it| it.contains(&MemberId(id)));

@@ -139,7 +139,8 @@ impl Budget {
         member: &Running,
         leases: &Leases,
     ) -> Room {
-        let (named, is_grant) = (call.most_use(&self.limit).leases, call.kind == Kind::Grant);
+        let named = call.most_use(&self.limit).leases;
+        let is_grant = call.kind == Kind::Grant;
         if named.is_empty() && !is_grant {
             return Room::Enough;
         }

@@ -137,7 +137,8 @@ impl Call {
                 _ => (Kind::Exempt, <_>::default()),
             },
             Asked::Watch(it) => {
-                let (key, range_end) = (it.key.clone(), it.range_end.clone());
+                let key = it.key.clone();
+                let range_end = it.range_end.clone();
                 let kind = if it.start_revision > 0 { Kind::ResumedWatch } else { Kind::Watch };
                 (kind, only(RequestRange(pb::RangeRequest { key, range_end, ..<_>::default() })))
             }

@@ -118,7 +118,8 @@ impl Admissions {
     }
 
     fn check_version(&mut self, facts: &Facts) -> Result<(), String> {
-        let (member, shown) = (facts.member, facts.limits());
+        let member = facts.member;
+        let shown = facts.limits();
         if let Some(known) = self.versions.get(&shown.version()) {
             let what = || format!("member {member} has {shown:?}, should be {known:?}");
             return (known == shown).then_some(()).ok_or_else(what);

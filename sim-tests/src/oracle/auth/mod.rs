@@ -155,7 +155,8 @@ impl Observer for Rights {
 
     fn observe_shell(&mut self, _at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         let ShellObservation::Published(view) = seen else { return Ok(()) };
-        let (member, index) = (view.facts().member, view.facts().applied);
+        let member = view.facts().member;
+        let index = view.facts().applied;
         let due = at((&self.first, &self.rights), index.0);
         let state = (due.revision, due.is_enabled);
         if view.facts().is_fenced || self.shown.insert(member, state) == Some(state) {

@@ -57,7 +57,8 @@ impl Run {
     }
 
     fn permit(&mut self, key: &'static str, end: &'static str, kind: Type) {
-        let (key, range_end) = (key.into(), end.into());
+        let key = key.into();
+        let range_end = end.into();
         let perm = Some(Permission { perm_type: kind.into(), key, range_end });
         let grant = pb::AuthRoleGrantPermissionRequest { name: "r1".into(), perm };
         self.order(|it| it.auth_role_grant_permission = Some(grant.into()));
@@ -76,12 +77,14 @@ impl Run {
     ) {
         self.index += 1;
         let id = RequestId(self.index);
-        let (username, auth_revision) = (who.user.to_string(), who.revision);
+        let username = who.user.to_string();
+        let auth_revision = who.revision;
         let header = Some(pb::RequestHeader { id: id.0, username, auth_revision });
         let mut request = InternalRaftRequest { header, ..<_>::default() };
         fill(&mut request);
         let data = Bytes::from(request.encode_to_vec());
-        let (member, term) = (MEMBER, Term(1));
+        let member = MEMBER;
+        let term = Term(1);
         self.see(&Observation::Proposed { member, id, term, call, data: data.clone() });
         let entries = vec![Entry { data, ..entry(self.index, 1) }];
         self.see(&Observation::Committed { member, entries });
@@ -103,7 +106,9 @@ impl Run {
         who: Result<AuthInfo, Refusal>,
     ) -> CallId {
         self.calls += 1;
-        let (call, member, index) = (CallId(self.calls), MEMBER, LogIndex(index));
+        let call = CallId(self.calls);
+        let member = MEMBER;
+        let index = LogIndex(index);
         self.see(&Observation::Called { client: CLIENT, call, member, operation });
         self.see(&Observation::Identified { member, call, index, shown, who });
         call
@@ -200,7 +205,8 @@ fn refusal_at_admission_needs_a_reason() {
 fn with_token() -> Run {
     let mut run = Run::new();
     run.index = 8;
-    let (name, simple_token) = ("u1".to_owned(), "t".to_owned());
+    let name = "u1".to_owned();
+    let simple_token = "t".to_owned();
     let ask = pb::InternalAuthenticateRequest { name, simple_token, ..<_>::default() };
     run.commit(&AuthInfo::default(), None, |it| it.authenticate = Some(ask.into()));
     run
@@ -224,7 +230,8 @@ fn token_identifies_its_user_while_it_is_valid() {
     assert_eq!(said(with_token(), 8, invalid.clone()), "fine");
     // A started member knows no earlier tokens.
     let mut run = with_token();
-    let (log, stored) = (Default::default(), metadata(9, 0, &[]));
+    let log = Default::default();
+    let stored = metadata(9, 0, &[]);
     run.see(&Observation::Started { member: MEMBER, boot: 1, log, stored });
     assert_eq!(said(run, 9, invalid.clone()), "fine");
     // A password change ends the token.
@@ -263,12 +270,15 @@ fn a_watch_tells_only_what_its_user_may_read() {
         for key in ["a1", "c1"] {
             run.order(|it| it.put = Some(put(key, "")));
         }
-        let (client, stream, user) = (CLIENT, StreamId(4), user.map(str::to_owned));
+        let client = CLIENT;
+        let stream = StreamId(4);
+        let user = user.map(str::to_owned);
         run.see(&Observation::StreamOpened { client, stream, member: MEMBER, user });
         let kv = Some(KeyValue { key: key.into(), ..<_>::default() });
         let events = if reason.is_empty() { vec![Event { kv, ..<_>::default() }] } else { vec![] };
         let header = Some(pb::ResponseHeader { revision: 3, ..<_>::default() });
-        let (canceled, cancel_reason) = (!reason.is_empty(), reason.to_owned());
+        let canceled = !reason.is_empty();
+        let cancel_reason = reason.to_owned();
         let frame = pb::WatchResponse { header, events, canceled, cancel_reason, ..<_>::default() };
         run.see(&Observation::Frame { client, stream, frame });
         run.said.unwrap_or_else(|| "fine".to_owned())

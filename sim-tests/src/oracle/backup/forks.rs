@@ -133,14 +133,16 @@ mod tests {
 
     fn cluster(parent: Option<usize>, revision: i64) -> Cluster {
         let mut cluster = Cluster::default();
-        (cluster.parent, cluster.has_backup) = (parent, true);
+        cluster.parent = parent;
+        cluster.has_backup = true;
         cluster.states = vec![(0, revision, Content::default()); 3];
         cluster
     }
 
     #[test]
     fn choice_between_two_running_clusters_and_a_repeated_revision_are_found() {
-        let (objects, mut clusters) = (bases(&[7]), vec![cluster(None, 1)]);
+        let objects = bases(&[7]);
+        let mut clusters = vec![cluster(None, 1)];
         assert_eq!(check(&objects, &clusters), Ok(()));
         clusters.push(cluster(Some(0), 1));
         assert!(check(&objects, &clusters).unwrap_err().contains("must be refused"));

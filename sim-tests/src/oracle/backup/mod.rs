@@ -117,7 +117,8 @@ impl Backup {
             for _ in (0..count).filter(|_| !spans.is_empty()) {
                 let draw = |purpose| sample(applied, purpose, 0, restored.len() as u64);
                 let (loaded, span) = spans[draw(0) as usize % spans.len()];
-                let (first, last) = (span.first().revision, span.last().revision);
+                let first = span.first().revision;
+                let last = span.last().revision;
                 let revision = first + (draw(1) % (last.abs_diff(first) + 1)).cast_signed();
                 let history = if draw(2) % 3 == 0 { History::Compacted } else { History::Kept };
                 restored.push(loaded.restore(objects, Wanted::Revision(revision), history)?);
@@ -224,7 +225,8 @@ fn check_kept(before: &Objects, after: &Objects, promised: u64) -> Result<(), St
 
 fn compare_all(mut all: Vec<Restored>, truth: &Recorder, settings: Settings) -> Result<(), String> {
     all.sort_by_key(|it| it.point.position.index);
-    let (mut model, mut log) = (Model::new(settings), truth.log().iter().peekable());
+    let mut model = Model::new(settings);
+    let mut log = truth.log().iter().peekable();
     let newest = all.last().map(|it| it.point).unwrap_or_default();
     for restored in all {
         // Had the backup ended here, clients would have seen the later revisions.

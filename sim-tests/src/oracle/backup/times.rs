@@ -50,7 +50,8 @@ pub(super) fn check(
     stretches: &[Stretch],
     is_harmed: bool,
 ) -> Result<Vec<Restored>, String> {
-    let (bucket, timelines) = (objects.reader(), load(objects)?);
+    let bucket = objects.reader();
+    let timelines = load(objects)?;
     let inventory = Inventory::load(&bucket).map_err(|fault| fault.to_string())?;
     let stretches: Vec<&Stretch> = stretches.iter().filter(|it| it.timeline == id).collect();
     let mut restored = Vec::new();
@@ -130,7 +131,8 @@ fn moments(
     let newest = loaded.spans().map(end).max().unwrap_or(0);
     let moment = |(number, stretch): (usize, &&Stretch)| {
         let entries = stretch.applied_at(time_ms)?;
-        let (first, next) = (*entries.start(), newest.min(entries.end() + 1));
+        let first = *entries.start();
+        let next = newest.min(entries.end() + 1);
         let is_covered =
             loaded.spans().any(|it| it.first().position.index <= first && next <= end(it));
         // After a loss, the span may have only the next leader's copy, which has other times.
@@ -204,7 +206,8 @@ mod tests {
             is_healthy: true,
         };
         let point = Point { position: Position { index: 5, digest: 0 }, revision: 5, time_ms: 0 };
-        let (found, several) = (Ok((point, None)), Err(NotFound::Ambiguous(Vec::new())));
+        let found = Ok((point, None));
+        let several = Err(NotFound::Ambiguous(Vec::new()));
         for (answer, entries, expected) in [
             (&found, &[5][..], true),
             (&found, &[6], false),
@@ -219,8 +222,8 @@ mod tests {
             let moments: Vec<_> = entries.iter().copied().map(moment).collect();
             assert_eq!(is_right(answer, &moments, &[], 0), expected, "{answer:?} {entries:?}");
         }
-        let (failing, refused) =
-            (|index| Moment { is_healthy: false, ..moment(index) }, Err(NotFound::Uncovered));
+        let failing = |index| Moment { is_healthy: false, ..moment(index) };
+        let refused = Err(NotFound::Uncovered);
         assert!(is_right(&refused, &[failing(4), moment(6)], &[], 0));
         assert!(!is_right(&refused, &[failing(6), moment(6)], &[], 0));
         assert!(!is_right(&refused, &[moment(4), moment(6)], &[], 0));

@@ -50,7 +50,8 @@ impl Alarms {
 }
 
 fn check_alarm(truth: &Truth, now: Time, proposer: MemberId, alarm: &AlarmRequest) -> Checked {
-    let (subject, kind) = (MemberId(alarm.member_id), alarm.alarm());
+    let subject = MemberId(alarm.member_id);
+    let kind = alarm.alarm();
     // A proposal waits for a leader until it times out.
     let waited = truth.timers.pace.longest(truth.config.write_timeout());
     let until = match kind {

@@ -246,7 +246,8 @@ impl Calls {
         match input {
             StateInput::Read { token } => {
                 let Some(call) = self.open.get_mut(token) else { return };
-                (call.way, call.waits_since) = (Way::Read, Some(now));
+                call.way = Way::Read;
+                call.waits_since = Some(now);
             }
             StateInput::Request { token, request, .. } => {
                 if matches!(request, Request::LeaseGrant(grant) if grant.id != 0) {
@@ -258,7 +259,8 @@ impl Calls {
                     truth.note(id, Cause::Quota, now);
                 }
                 let Some(call) = self.open.get_mut(token) else { return };
-                (call.needs_space, call.waits_since) = (needed > 0, Some(now));
+                call.needs_space = needed > 0;
+                call.waits_since = Some(now);
             }
             StateInput::CallEnded { token } => _ = self.open.remove(token),
             StateInput::Installed { .. } => self.at(id).for_each(|call| call.may_be_skipped = true),
@@ -269,7 +271,8 @@ impl Calls {
     pub(super) fn check(&mut self, truth: &Truth, elapsed: Elapsed) -> Checked {
         for (token, call) in &mut self.open {
             let Some(since) = call.waits_since else { continue };
-            let (member, way) = (call.member, call.way);
+            let member = call.member;
+            let way = call.way;
             if truth.at(member, Effect::Delay) >= elapsed.now {
                 continue;
             }

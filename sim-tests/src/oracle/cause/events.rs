@@ -62,7 +62,8 @@ impl Events {
                 let Some(revision) = first.map(|kv| kv.mod_revision) else { return };
                 let Hub { settled: (known, idle_at), streams, .. } = self.hub(member);
                 if revision <= *known && streams.get(stream).is_some_and(|at| at < idle_at) {
-                    let (stream, ms) = (stream.0, now.since(*idle_at).as_millis());
+                    let stream = stream.0;
+                    let ms = now.since(*idle_at).as_millis();
                     let what = format!(
                         "member {member} sent revision {revision} to stream {stream} {ms} ms late"
                     );

@@ -80,7 +80,8 @@ impl Handovers {
         if kind != MsgAppResp || !reject && Some(index) <= follower.acknowledged {
             return;
         }
-        (follower.acknowledged, follower.stuck_since) = ((!reject).then_some(index), None);
+        follower.acknowledged = (!reject).then_some(index);
+        follower.stuck_since = None;
         for other in
             followers.values_mut().filter(|it| it.acknowledged.is_some_and(|at| at < index))
         {
@@ -107,7 +108,8 @@ impl Handovers {
             let since = since.max(truth.at(id, Effect::Candidacy));
             now.since(since) > truth.timers.longest(Span::Elections(2))
         };
-        let (is_silent, is_stuck) = (lasts(chosen.heard_at), chosen.stuck_since.is_some_and(lasts));
+        let is_silent = lasts(chosen.heard_at);
+        let is_stuck = chosen.stuck_since.is_some_and(lasts);
         let is_better = |(other, follower): &(&MemberId, &Follower)| {
             let is_heard =
                 now.since(follower.heard_at) < truth.timers.shortest(Span::Heartbeats(2));

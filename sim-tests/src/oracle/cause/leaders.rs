@@ -60,8 +60,8 @@ pub(super) struct Leaders {
 
 impl Leaders {
     pub(super) fn new(truth: &Truth) -> Self {
-        let (heartbeat, election) =
-            (truth.config.heartbeat_interval, truth.config.election_timeout);
+        let heartbeat = truth.config.heartbeat_interval;
+        let election = truth.config.election_timeout;
         let tolerance = match truth.config.has_fast_failover {
             true => 3 * heartbeat.max(election / 10),
             // Raft counts whole ticks, and the first one may come at once.

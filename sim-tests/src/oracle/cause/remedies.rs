@@ -86,19 +86,22 @@ impl Remedies {
         let leader = role.leader.filter(|_| truth.config.has_fast_failover)?;
         let voters = &truth.members.values().find(|it| it.role.leader == Some(leader))?.voters;
         let others = || voters.iter().copied().filter(|voter| *voter != leader);
-        let (heartbeat, election) =
-            (truth.config.heartbeat_interval, truth.config.election_timeout);
+        let heartbeat = truth.config.heartbeat_interval;
+        let election = truth.config.election_timeout;
         let mut tolerance = truth.timers.pace.longest(3 * heartbeat.max(election / 10));
-        let (mut first, mut last) = (Time::FAR, Time::ZERO);
+        let mut first = Time::FAR;
+        let mut last = Time::ZERO;
         for id in others() {
-            let (known, member) = (truth.members.get(&id)?, self.members.get(&id)?);
+            let known = truth.members.get(&id)?;
+            let member = self.members.get(&id)?;
             if (known.role.term, known.role.leader, &known.voters)
                 != (role.term, Some(leader), voters)
             {
                 return None;
             }
             let (heard_at, _) = *member.heard.get(&leader)?;
-            (first, last) = (first.min(heard_at), last.max(heard_at));
+            first = first.min(heard_at);
+            last = last.max(heard_at);
             tolerance = tolerance.max(2 * member.silence_max);
         }
         let due = last + tolerance + truth.timers.longest(AGREEMENT_MAX);

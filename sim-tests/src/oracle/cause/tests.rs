@@ -84,8 +84,12 @@ fn refusal_needs_a_row_and_a_cause() {
     use quorate_io_sim::world::observe::{CallId, ClientId, Operation, Outcome};
 
     let refuse = |refusal| {
-        let (mut checks, at, client, call) = (Checks::default(), Time(1), ClientId(0), CallId(7));
-        let (member, operation) = (MemberId(1), Operation::Range(<_>::default()));
+        let mut checks = Checks::default();
+        let at = Time(1);
+        let client = ClientId(0);
+        let call = CallId(7);
+        let member = MemberId(1);
+        let operation = Operation::Range(<_>::default());
         checks.check(at, &Observation::Called { client, call, member, operation })?;
         checks
             .check(at, &Observation::Returned { client, call, outcome: Outcome::Refused(refusal) })

@@ -79,7 +79,8 @@ impl Truth {
             request_timeout: config.request_timeout(),
             lead_time,
         };
-        let (excuses, quota) = (Excuses::new(&timers), config.quota_backend_bytes);
+        let excuses = Excuses::new(&timers);
+        let quota = config.quota_backend_bytes;
         let mut truth = Self { config, timing, timers, excuses, quota, ..Self::default() };
         let mut log_limits = [AppendBytes, AppendsInFlight, ApplyBytes, ApplyGap].into_iter();
         let conditions = [
@@ -243,9 +244,11 @@ impl Truth {
         let is_newest = role.term >= self.leadership.0.term
             || self.leader.is_none() && self.members.values().all(|it| it.role.term <= role.term);
         if role.is_leader && is_newest {
-            (self.leader, self.leadership) = (Some(id), (role, now));
+            self.leader = Some(id);
+            self.leadership = (role, now);
         } else if self.leader == Some(id) {
-            (self.leader, self.leadership.1) = (None, now);
+            self.leader = None;
+            self.leadership.1 = now;
         }
         if role.is_leader {
             self.excuses.note(Place::Cluster, Cause::Election, now);
@@ -406,8 +409,10 @@ impl Truth {
             self.follow_need(now, facts.member, false);
         }
         let member = self.member(facts.member);
-        (member.applied, member.rules) = (facts.applied, facts.apply_rules);
-        (member.list, member.roster) = (facts.members.clone(), facts.roster.clone());
+        member.applied = facts.applied;
+        member.rules = facts.apply_rules;
+        member.list = facts.members.clone();
+        member.roster = facts.roster.clone();
         follow_since(&mut member.fenced_since, now, facts.is_fenced);
         follow_since(&mut member.disk_alarm_since, now, has_disk_alarm);
         follow_since(&mut member.watched_since, now, facts.watchers > 0);

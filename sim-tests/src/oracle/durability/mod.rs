@@ -120,7 +120,8 @@ impl Durability {
         }
         let has = found.hard_state;
         if has.term < had.term || has.term == had.term && had.vote != 0 && has.vote != had.vote {
-            let (had, has) = (describe(*had), describe(has));
+            let had = describe(*had);
+            let has = describe(has);
             return Err(format!("member {member} had {had} on disk, found {has}"));
         }
         let end = found.entries.last().map_or(found.metadata.index.0, |entry| entry.index.0);
@@ -161,7 +162,8 @@ impl Durability {
         let last = self.written.insert(member, next).unwrap_or_default();
         let is_changed = next.term == last.term && last.vote != 0 && next.vote != last.vote;
         if next.term < last.term || is_changed {
-            let (last, next) = (describe(last), describe(next));
+            let last = describe(last);
+            let next = describe(next);
             return Err(format!("member {member} goes from {last} to {next}"));
         }
         Ok(())

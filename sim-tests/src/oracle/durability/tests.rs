@@ -26,7 +26,9 @@ const fn persisted(number: u64) -> Observation {
 }
 
 fn sent(kind: MessageType, term: u64, to: u64, index: u64) -> Observation {
-    let (to, term, index) = (MemberId(to), Term(term), LogIndex(index));
+    let to = MemberId(to);
+    let term = Term(term);
+    let index = LogIndex(index);
     Observation::Sent(Sent { from: A, to, kind, term, index, commit: LogIndex(0), reject: false })
 }
 
@@ -80,7 +82,8 @@ fn older_entries_may_replace_newer_ones_if_they_were_on_their_way() {
 fn snapshot_on_its_way_may_shorten_only_a_conflicting_log() {
     let restart = |term, is_written: bool| {
         let stored = metadata(1, term, &[]);
-        let (entries, snapshot) = (vec![], is_written.then(|| stored.clone()));
+        let entries = vec![];
+        let snapshot = is_written.then(|| stored.clone());
         right_then(vec![
             Observation::Persisting { member: A, number: 3, hard_state: None, entries, snapshot },
             started_at(A, stored, state(3, 1)),

@@ -165,7 +165,8 @@ impl Running {
             StateInput::FromReplica(ToState::Role(role)) => self.role = role,
             StateInput::FromReplica(ToState::CommitIndex { index }) => self.committed[1] = index,
             StateInput::DbSize { allocated, in_use, is_disk_low } => {
-                (self.sizes, self.is_disk_low) = ((allocated, in_use), is_disk_low);
+                self.sizes = (allocated, in_use);
+                self.is_disk_low = is_disk_low;
             }
             StateInput::Memory(memory) => self.memory = memory,
             StateInput::StreamOpened { stream, .. } => {
@@ -235,7 +236,8 @@ impl Running {
     }
 
     fn check_view(&mut self, view: &View, totals: &TotalsByEntry) -> Result<(), String> {
-        let (facts, counters) = (view.facts(), &view.facts().counters);
+        let facts = view.facts();
+        let counters = &view.facts().counters;
         equal("is_fenced", facts.is_fenced, self.is_fenced)?;
         at_least("committed", facts.committed, facts.applied.max(self.committed[0]))?;
         at_least("leases_renewed", counters.leases_renewed, self.work.renewed)?;
@@ -246,7 +248,8 @@ impl Running {
             return Ok(());
         }
         let index = facts.applied.0;
-        let (due, shown) = (totals.at(index), counts(counters));
+        let due = totals.at(index);
+        let shown = counts(counters);
         let (since, base) = *self.base.get_or_insert((index, shown));
         let before = totals.at(since).counts;
         let compare = || {
@@ -305,7 +308,9 @@ mod tests {
         let log = [Logged { index: 3, operation: None, call }];
         let said = |index, leases| {
             let mut facts = Facts::default();
-            (facts.applied, facts.committed, facts.leases) = (LogIndex(index), LogIndex(3), leases);
+            facts.applied = LogIndex(index);
+            facts.committed = LogIndex(3);
+            facts.leases = leases;
             let view = View::of(Mvcc::open(Arc::new(Rows::default())).unwrap().view(), facts);
             let running = Running { base: Some(<_>::default()), ..Running::default() };
             let members = [(MemberId(0), running)].into();

@@ -24,7 +24,8 @@ pub(super) const COUNTED: [&str; 10] = [
 pub(super) fn counts(counters: &Counters) -> [u64; COUNTED.len()] {
     let Counters { puts, deletes, ranges, txns, put_bytes, events, lease_ttls, .. } = *counters;
     let exponents = (1..).zip(lease_ttls.buckets).map(|(place, count)| place * count).sum();
-    let (granted, revoked) = (counters.leases_granted, counters.leases_revoked);
+    let granted = counters.leases_granted;
+    let revoked = counters.leases_revoked;
     [
         puts,
         deletes,
@@ -59,7 +60,8 @@ pub(super) struct TotalsByEntry {
 
 impl TotalsByEntry {
     pub(super) fn new(settings: Settings) -> Self {
-        let (model, counters) = (Model::new(settings), Counters::default());
+        let model = Model::new(settings);
+        let counters = Counters::default();
         let mut this = Self { model, counters, totals: Vec::new() };
         this.note(0);
         this
@@ -86,8 +88,10 @@ impl TotalsByEntry {
     }
 
     fn note(&mut self, index: u64) {
-        let (revision, compacted) = (self.model.revision(), self.model.compacted());
-        let (leases, counts) = (self.model.lease_ids().count(), counts(&self.counters));
+        let revision = self.model.revision();
+        let compacted = self.model.compacted();
+        let leases = self.model.lease_ids().count();
+        let counts = counts(&self.counters);
         self.totals.push((index, Totals { revision, compacted, leases, counts }));
     }
 
@@ -97,7 +101,8 @@ impl TotalsByEntry {
             Reply::DeleteRange(_) => self.counters.deletes += 1,
             Reply::Txn(txn) => self.count_txn(txn),
             Reply::LeaseGrant(grant) => {
-                let (ttls, ttl) = (&mut self.counters.lease_ttls, grant.ttl.unsigned_abs());
+                let ttls = &mut self.counters.lease_ttls;
+                let ttl = grant.ttl.unsigned_abs();
                 let last = ttls.buckets.len() - 1;
                 ttls.buckets[(0..last).find(|place| ttl <= 1 << place).unwrap_or(last)] += 1;
                 ttls.seconds += ttl;

@@ -60,13 +60,15 @@ impl Fitness {
 
     fn restart_timers(&mut self, at: Time, id: MemberId) {
         let member = self.member(id);
-        (member.silent_since, member.stuck_since) = (at, at);
+        member.silent_since = at;
+        member.stuck_since = at;
     }
 
     fn check_running(&self, at: Time, id: MemberId) -> Result<(), Violation> {
         let member = self.members.get(&id).filter(|it| it.unfit.is_none() && it.voters >= 3);
         let (Some(member), Some(silence_max)) = (member, self.silence_max) else { return Ok(()) };
-        let (silence, stuck) = (at.since(member.silent_since), at.since(member.stuck_since));
+        let silence = at.since(member.silent_since);
+        let stuck = at.since(member.stuck_since);
         if silence > silence_max {
             let ms = silence.as_millis();
             return late(format!(
@@ -113,7 +115,8 @@ impl Observer for Fitness {
             }
             Observation::Applied { member, index, .. } => {
                 let member = self.member(*member);
-                (member.applied, member.stuck_since) = (*index, at);
+                member.applied = *index;
+                member.stuck_since = at;
             }
             _ => {}
         }
@@ -145,7 +148,8 @@ mod tests {
 
     #[test]
     fn late_and_needless_unfitness_are_rejected() {
-        let (id, at) = (MemberId(1), |seconds| Time::ZERO + Duration::from_secs(seconds));
+        let id = MemberId(1);
+        let at = |seconds| Time::ZERO + Duration::from_secs(seconds);
         let mut oracle = Fitness::default();
         oracle.configure(&Config::shipped());
         *oracle.member(id) = Member { voters: 3, committed: LogIndex(1), ..Member::default() };

@@ -49,7 +49,8 @@ impl Lease {
         if life.is_mistaken || ended >= renewed + self.pace.shortest(life.left_min) {
             return Ok(());
         }
-        let (ttl, lived) = (life.ttl.as_secs(), ended.since(renewed).as_millis());
+        let ttl = life.ttl.as_secs();
+        let lived = ended.since(renewed).as_millis();
         Err(format!("lease {lease} of {ttl} s ended {lived} ms after a deposed etcd renewed it"))
     }
 }

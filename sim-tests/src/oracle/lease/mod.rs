@@ -241,7 +241,9 @@ impl Lease {
         asked: &LeaseCall,
         answer: &pb::LeaseKeepAliveResponse,
     ) -> Result<(), String> {
-        let (lease, ttl, LeaseCall { at, life, .. }) = (asked.lease, answer.ttl, asked);
+        let lease = asked.lease;
+        let ttl = answer.ttl;
+        let LeaseCall { at, life, .. } = asked;
         let Some(current) = self.lives.get(&lease) else {
             return Err(format!("lease {lease} was renewed, but was never granted"));
         };
@@ -289,7 +291,8 @@ impl Lease {
         if ended >= promised + self.pace.shortest(life.ttl) {
             return Ok(());
         }
-        let (ttl, lived) = (life.ttl.as_secs(), ended.since(promised).as_millis());
+        let ttl = life.ttl.as_secs();
+        let lived = ended.since(promised).as_millis();
         Err(format!("lease {lease} of {ttl} s ended {lived} ms after its last renewal's call"))
     }
 
@@ -329,7 +332,8 @@ impl Lease {
             }
             if let Some(life) = self.lives.get_mut(&point.id) {
                 let proposed = self.proposals.get(&id).map_or(Time::ZERO, |it| it.at);
-                let (term, left) = (entry.term, left.map(Duration::from_secs));
+                let term = entry.term;
+                let left = left.map(Duration::from_secs);
                 life.checkpoint =
                     left.map(|left| Checkpoint { term, proposed, committed: at, left });
                 life.left_min = left.map_or(life.left_min, |left| left.min(life.left_min));
@@ -353,7 +357,8 @@ impl Lease {
             && Some(proposal.applied) < life.granted_again
             && proposal.applied < self.unnamed_until
         {
-            (life.is_mistaken, life.promised) = (true, None);
+            life.is_mistaken = true;
+            life.promised = None;
         }
     }
 
@@ -420,7 +425,8 @@ impl Lease {
         if ended >= elected + due || life.renewed >= elected || self.is_being_renewed(lease) {
             return Ok(());
         }
-        let (left, lived) = (life.left_min.as_secs(), ended.since(elected).as_millis());
+        let left = life.left_min.as_secs();
+        let lived = ended.since(elected).as_millis();
         Err(format!(
             "lease {lease} had {left} s left at the election of term {term}, and ended {lived} ms \
              after it: without an extension"
@@ -453,7 +459,8 @@ impl Lease {
             let due = (ends + work).max(self.halted.map_or(Time::ZERO, |at| at + retry));
             if due < at && !self.is_being_renewed(lease) {
                 let ttl = life.checkpoint.map_or(life.ttl, |it| it.left);
-                let (ttl, over) = (ttl.as_secs(), at.since(last).as_millis());
+                let ttl = ttl.as_secs();
+                let over = at.since(last).as_millis();
                 return Err(format!(
                     "lease {lease} of {ttl} s lives {over} ms after the last possible renewal"
                 ));

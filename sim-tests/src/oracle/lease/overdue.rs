@@ -79,7 +79,8 @@ impl Lease {
     }
 
     fn is_healthy(&self, at: Time, leader: MemberId, lease: i64) -> Option<bool> {
-        let (life, kept) = (self.lives.get(&lease)?, self.kept_time?);
+        let life = self.lives.get(&lease)?;
+        let kept = self.kept_time?;
         let Leadership { since, .. } = self.leadership.filter(|it| it.member == leader)?;
         // The deposed leader may have made an earlier promise.
         let own_from = since? + self.pace.longest(self.pace.election_timeout);

@@ -66,7 +66,8 @@ impl Run {
 
     fn call_at(&mut self, ms: u64, member: MemberId, request: Request) -> CallId {
         self.calls += 1;
-        let (call, operation) = (CallId(self.calls), Operation::Request(request));
+        let call = CallId(self.calls);
+        let operation = Operation::Request(request);
         self.see(ms, &Observation::Called { client: CLIENT, call, member, operation });
         call
     }
@@ -102,7 +103,8 @@ impl Run {
     fn read_time_to_live(&mut self, ms: u64, ttl: i64) {
         let ask = pb::LeaseTimeToLiveRequest { id: LEASE, keys: false };
         let call = self.call(ms, Request::LeaseTimeToLive(ask));
-        let (id, granted_ttl) = (LEASE, 10);
+        let id = LEASE;
+        let granted_ttl = 10;
         let answer = pb::LeaseTimeToLiveResponse { id, ttl, granted_ttl, ..Default::default() };
         self.answer(ms + 1, call, Outcome::Response(Response::LeaseTimeToLive(answer)));
     }
@@ -255,7 +257,10 @@ fn only_a_clock_that_stood_still_excuses_the_ttl_of_an_earlier_lease() {
 fn slow_revoke_gives_other_leases_a_limited_time() {
     let is_fine = |proposed, finished| {
         let mut run = Run::new(0);
-        let (member, id, term, data) = (LEADER, RequestId(300), Term(2), Bytes::new());
+        let member = LEADER;
+        let id = RequestId(300);
+        let term = Term(2);
+        let data = Bytes::new();
         run.see(proposed, &Observation::Proposed { member, id, term, call: None, data });
         let revoke = pb::LeaseRevokeRequest { id: LEASE + 1 };
         run.commit(21_000, id, None, |entry| entry.lease_revoke = Some(revoke.into()));
@@ -416,7 +421,8 @@ fn a_checkpoint_of_a_deposed_leader_is_found() {
 fn late_expiry_may_end_the_next_lease_only_under_older_rules() {
     let said = |rules: ApplyRules, indexes: &[u64]| {
         let mut run = Run::new(0);
-        let (ver, apply_rules) = ("3.7.0".into(), rules.number());
+        let ver = "3.7.0".into();
+        let apply_rules = rules.number();
         let set = quorate_proto::membershippb::ClusterVersionSetRequest { ver, apply_rules };
         run.commit(2_000, RequestId(101), None, |it| it.cluster_version_set = Some(set.into()));
         run.see(2_010, &applied(1, run.entries, 0));

@@ -12,7 +12,9 @@ impl Lease {
         asked: &LeaseCall,
         answer: &pb::LeaseTimeToLiveResponse,
     ) -> Result<(), String> {
-        let (lease, ttl, granted) = (asked.lease, answer.ttl, answer.granted_ttl);
+        let lease = asked.lease;
+        let ttl = answer.ttl;
+        let granted = answer.granted_ttl;
         if answer.id != lease {
             return Err(format!("asked about lease {lease}, answered about {}", answer.id));
         }
@@ -53,7 +55,9 @@ impl Lease {
         if self.pace.shortest(due) < left + Duration::from_secs(1) {
             return Ok(());
         }
-        let (lease, left, due) = (asked.lease, left.as_secs(), due.as_millis());
+        let lease = asked.lease;
+        let left = left.as_secs();
+        let due = due.as_millis();
         Err(format!("lease {lease} has {left} s left, renewed for {due} ms"))
     }
 
@@ -75,7 +79,9 @@ impl Lease {
         if left <= most {
             return Ok(());
         }
-        let (lease, left, most) = (asked.lease, left.as_secs(), most.as_millis());
+        let lease = asked.lease;
+        let left = left.as_secs();
+        let most = most.as_millis();
         Err(format!("lease {lease} has {left} s left, {most} ms after the last possible renewal"))
     }
 }

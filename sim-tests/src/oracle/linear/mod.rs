@@ -64,7 +64,8 @@ pub fn check(history: &History, settings: Settings) -> Result<(), Violation> {
 /// Notes what is wrong in a history that begins in this state. One without a log must begin with
 /// an empty store.
 pub(super) fn review(history: &History, start: &Model, earliest: &mut Earliest) {
-    let (operations, settings) = (&history.operations, start.settings());
+    let operations = &history.operations;
+    let settings = start.settings();
     for operation in operations {
         if let Err(what) = check_alone(operation, settings) {
             earliest.note_operation(operation, NAME, || what);

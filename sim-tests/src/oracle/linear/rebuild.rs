@@ -75,7 +75,8 @@ impl<'a> Rebuild<'a> {
             Outcome::Refused(_) => {}
             Outcome::Ok(reply) if is_mutation(reply) => {
                 if let Some(other) = self.claims.insert(reply.revision(), place) {
-                    let (this, other) = (name(operation), name(&self.operations[other]));
+                    let this = name(operation);
+                    let other = name(&self.operations[other]);
                     let revision = reply.revision();
                     return Err(format!("{this} and {other} both created revision {revision}"));
                 }

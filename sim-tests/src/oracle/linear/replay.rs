@@ -42,7 +42,8 @@ pub(super) fn replay(
     let Replay { model, places, reads, late, .. } = replay;
     for place in reads.into_iter().chain(late.into_values().flatten()) {
         let operation = &operations[place];
-        let (revision, newest) = (revision_of(operation), model.revision());
+        let revision = revision_of(operation);
+        let newest = model.revision();
         let what =
             || format!("{} saw revision {revision}; the newest is {newest}", name(operation));
         earliest.note_operation(operation, NAME, what);

@@ -106,7 +106,9 @@ fn a_stale_read_is_found() {
     let mut right = small_history();
     right.call(put("a", "3"), 90, 100);
     let mut stale = right.operations[3].clone();
-    (stale.id, stale.called, stale.returned) = (9, 110, Some(120));
+    stale.id = 9;
+    stale.called = 110;
+    stale.returned = Some(120);
     right.operations.push(stale);
     let expected = "operation 9 (Range by client 3 on member 1) comes before operation 4 (Put by \
                     client 4 on member 1), which had returned earlier";
@@ -118,10 +120,14 @@ fn a_serializable_read_may_be_stale_but_not_ahead() {
     let mut right = small_history();
     let mut old = right.operations[1].clone();
     old.call = get("a", true);
-    (old.id, old.called, old.returned) = (9, 110, Some(120));
+    old.id = 9;
+    old.called = 110;
+    old.returned = Some(120);
     right.operations.push(old.clone());
     assert_eq!(said(&right.with_log()), "fine");
-    (old.id, old.called, old.returned) = (10, 1, Some(2));
+    old.id = 10;
+    old.called = 1;
+    old.returned = Some(2);
     right.operations.push(old);
     let what = said(&right.with_log());
     assert!(what.starts_with("operation 0 (Put by client 0 on member 1) comes before"), "{what}");
@@ -158,7 +164,9 @@ fn wrong_response_that_returned_first_is_named() {
     };
     late.prev_kv = Some(<_>::default());
     let mut stale = right.operations[1].clone();
-    (stale.id, stale.called, stale.returned) = (9, 110, Some(120));
+    stale.id = 9;
+    stale.called = 110;
+    stale.returned = Some(120);
     right.operations.push(stale);
     let what = said(&right.with_log());
     assert!(what.starts_with("operation 9 (Range by client 1 on member 1) comes before"), "{what}");
@@ -171,7 +179,9 @@ fn stale_read_does_not_discredit_an_earlier_refusal() {
     let old = Call::Range(pb::RangeRequest { key: "a".into(), revision: 2, ..Default::default() });
     right.operations.push(extra(old, 110, 120, Outcome::Refused(Refusal::Compacted)));
     let mut stale = right.operations[1].clone();
-    (stale.id, stale.called, stale.returned) = (10, 130, Some(140));
+    stale.id = 10;
+    stale.called = 130;
+    stale.returned = Some(140);
     right.operations.push(stale);
     let what = said(&right.with_log());
     assert!(what.starts_with("operation 10 "), "{what}");
@@ -268,7 +278,8 @@ fn leases_end_with_and_without_being_asked() {
 fn a_key_may_show_that_its_lease_was_granted() {
     let mut right = leased_key();
     for operation in &mut right.operations {
-        (operation.returned, operation.outcome) = (None, Outcome::Unknown);
+        operation.returned = None;
+        operation.outcome = Outcome::Unknown;
     }
     assert_eq!(said(&right.with_changes()), "fine");
     right.operations.remove(0);
@@ -293,7 +304,8 @@ fn random(seed: u64, is_corrupt: bool) -> Right {
             _ => get(key, false),
         };
         let now = n * 100;
-        let (before, after) = (random(n * 10 + 2, 250), random(n * 10 + 3, 250));
+        let before = random(n * 10 + 2, 250);
+        let after = random(n * 10 + 3, 250);
         let operation = right.call(call, now.saturating_sub(before), now + 1 + after);
         if random(n * 10 + 4, 5) == 0 {
             operation.outcome = Outcome::Unknown;
@@ -342,7 +354,8 @@ fn wgl_checker_agrees_on_correct_histories() {
 /// but never the reverse.
 #[test]
 fn wgl_checker_agrees_on_corrupted_histories() {
-    let (mut rejected, mut accepted) = (0, 0);
+    let mut rejected = 0;
+    let mut accepted = 0;
     for seed in 0..1_200 {
         let right = random(seed, true);
         let opinion = is_linearizable(&right.operations);

@@ -58,7 +58,8 @@ fn windows(operations: &[Operation], places: &Places) -> Windows {
     by_return.sort_by_key(|place| operations[*place].returned);
 
     let mut windows = vec![Stretch { first: 0, last: usize::MAX }; count];
-    let (mut next, mut greatest) = (0, 0);
+    let mut next = 0;
+    let mut greatest = 0;
     for place in by_call.iter().copied() {
         while let Some(other) = by_return.get(next).copied()
             && operations[other].returned < Some(operations[place].called)
@@ -70,7 +71,8 @@ fn windows(operations: &[Operation], places: &Places) -> Windows {
         }
         windows[place].first = greatest;
     }
-    let (mut rest, mut least) = (by_call.as_slice(), usize::MAX);
+    let mut rest = by_call.as_slice();
+    let mut least = usize::MAX;
     for place in by_return.into_iter().rev() {
         while let [before @ .., other] = rest
             && Some(operations[*other].called) > operations[place].returned

@@ -6,8 +6,8 @@
 //!   Finished: all of the quorum at the same entry with the same digest
 //! ```
 //!
-//! `io-sim/src/world/checks/liveness_checks.rs` checks that open watches caught up, because it knows which
-//! clients still read. A call that is still open when the run ends proves nothing.
+//! `io-sim/src/world/checks/liveness_checks.rs` checks that open watches caught up, because it
+//! knows which clients still read. A call that is still open when the run ends proves nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

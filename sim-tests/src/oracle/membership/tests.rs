@@ -29,7 +29,8 @@ fn committed() -> Observation {
 }
 
 fn conf_state(index: u64, voters: &[u64], learners: &[u64]) -> Observation {
-    let (voters, learners) = (voters.to_vec(), learners.to_vec());
+    let voters = voters.to_vec();
+    let learners = learners.to_vec();
     let conf_state = ConfState { voters, learners, ..ConfState::default() };
     Observation::ConfState { member: MemberId(2), index: LogIndex(index), conf_state }
 }
@@ -40,7 +41,9 @@ fn members(index: u64, list: &[(u64, bool)]) -> Observation {
 }
 
 fn answered(request: Request, outcome: Outcome) -> [Observation; 2] {
-    let (client, call, member) = (ClientId(0), CallId(7), MemberId(2));
+    let client = ClientId(0);
+    let call = CallId(7);
+    let member = MemberId(2);
     let operation = Operation::Request(request);
     [
         Observation::Called { client, call, member, operation },
@@ -120,8 +123,11 @@ fn a_refused_change_that_is_made_is_found() {
         let request = Request::MemberRemove(pb::MemberRemoveRequest { id: 2 });
         let outcome = Outcome::Refused(Refusal::MemberNotFound);
         let [called, returned] = answered(request, outcome);
-        let (member, id, term) = (MemberId(2), RequestId(request_id), Term(2));
-        let (call, data) = (Some(CallId(7)), Bytes::new());
+        let member = MemberId(2);
+        let id = RequestId(request_id);
+        let term = Term(2);
+        let call = Some(CallId(7));
+        let data = Bytes::new();
         let proposed = Observation::Proposed { member, id, term, call, data };
         [called, proposed, returned]
     };
@@ -191,7 +197,9 @@ fn forgotten_removed_member_is_found() {
         "fine",
         "it came with a snapshot"
     );
-    let (member, entries, snapshot) = (MemberId(2), vec![], Some(metadata(6, 0, &[])));
+    let member = MemberId(2);
+    let entries = vec![];
+    let snapshot = Some(metadata(6, 0, &[]));
     let received =
         Observation::Persisting { member, number: 1, hard_state: None, entries, snapshot };
     let fenced = [handed.clone(), received, counted.clone(), started(5, 0)];

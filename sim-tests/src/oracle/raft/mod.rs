@@ -199,7 +199,8 @@ impl Raft {
     ) -> Result<(), String> {
         let mut before: Option<&Entry> = None;
         for entry in entries {
-            let (index, term) = (entry.index.0, entry.term.0);
+            let index = entry.index.0;
+            let term = entry.term.0;
             let term_before = match before {
                 Some(before) if before.index.next() == entry.index => Some(before.term.0),
                 Some(before) => {
@@ -237,7 +238,9 @@ impl Raft {
         if terms.is_some_and(|terms| terms.contains(&entry.term.0)) {
             return Ok(());
         }
-        let (index, term, terms) = (entry.index, entry.term, terms.into_iter().flatten());
+        let index = entry.index;
+        let term = entry.term;
+        let terms = terms.into_iter().flatten();
         let terms: Vec<_> = terms.collect();
         Err(format!("entry {index} of term {term} was proposed for terms {terms:?}"))
     }
@@ -279,7 +282,9 @@ impl Raft {
     /// because its log ends in an earlier term.
     fn check_kept(&mut self, member: MemberId, entry: &Entry) -> Result<(), String> {
         let Some(committed) = self.committed.get(&entry.index.0) else { return Ok(()) };
-        let (index, old, new) = (entry.index, committed.term, entry.term);
+        let index = entry.index;
+        let old = committed.term;
+        let new = entry.term;
         let log = &self.logs.of(member).accepted;
         let committed_in = self.last_of_term.iter().find(|(_, last)| **last >= index.0);
         let is_earlier = |term: u64| committed_in.is_some_and(|(it, _)| term < *it);
@@ -303,7 +308,8 @@ impl Raft {
             if let Some(known) = self.committed.get(&index)
                 && known != entry
             {
-                let (a, b) = (known.term, entry.term);
+                let a = known.term;
+                let b = entry.term;
                 return Err(format!("entry {index} is committed twice: of term {a} and of {b}"));
             }
         }
@@ -322,7 +328,8 @@ impl Raft {
     }
 
     fn check_quorum(&self, member: MemberId, entry: &Entry) -> Result<(), String> {
-        let (index, term) = (entry.index.0, entry.term.0);
+        let index = entry.index.0;
+        let term = entry.term.0;
         if term <= BOOTSTRAP_TERM {
             return Ok(());
         }

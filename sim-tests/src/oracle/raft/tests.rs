@@ -166,7 +166,8 @@ fn entries_that_differ_or_stand_on_others_are_found() {
 
 #[test]
 fn entries_follow_the_snapshot_of_their_batch() {
-    let (entries, snapshot) = (vec![entry(4, 4)], Some(metadata(3, 3, &[1, 2, 3])));
+    let entries = vec![entry(4, 4)];
+    let snapshot = Some(metadata(3, 3, &[1, 2, 3]));
     let replaced = vec![
         persisting(A, 2, vec![entry(3, 3), entry(4, 4)]),
         persisting(B, 2, vec![entry(3, 2)]),
@@ -246,7 +247,8 @@ fn a_sole_voter_may_begin_a_term_again_that_it_lost() {
 fn a_proposal_in_a_term_it_was_not_put_up_for_is_found() {
     let id = RequestId(2 << 48 | 7);
     let proposed = |term| {
-        let (member, data) = (B, Bytes::new());
+        let member = B;
+        let data = Bytes::new();
         Observation::Proposed { member, id, term: Term(term), call: None, data }
     };
     let change = raftpb::ConfChange { id: id.0, node_id: 4, ..Default::default() };

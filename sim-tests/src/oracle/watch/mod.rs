@@ -219,8 +219,10 @@ impl Stream {
             return Err("the answer to a creation carries events".to_owned());
         }
         let next = if request.start_revision > 0 { request.start_revision } else { revision + 1 };
-        let (id, wanted) = (response.watch_id, request.watch_id);
-        let (is_over, holds_id) = (false, false);
+        let id = response.watch_id;
+        let wanted = request.watch_id;
+        let is_over = false;
+        let holds_id = false;
         let watch =
             Watch { request, next, is_over, holds_id, partial: Vec::new(), arrivals: Vec::new() };
         if self.watches.insert(id, watch).is_some_and(|before| !before.is_over) {

@@ -30,7 +30,8 @@ fn changes() -> Vec<Changes> {
 
 /// A watch of the keys from a to d, from a revision on.
 fn create(start_revision: i64) -> pb::WatchCreateRequest {
-    let (key, range_end) = ("a".into(), "d".into());
+    let key = "a".into();
+    let range_end = "d".into();
     pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() }
 }
 

@@ -70,7 +70,8 @@ impl Summary {
     /// Summarizes the failure of a run, which had a plan if it was simulated.
     #[must_use]
     pub fn new(plan: Option<&Plan>, log: &EventLog, failure: &Failure, ended_at: u64) -> Self {
-        let (objection, oracle) = (failure.objection(), failure.oracle);
+        let objection = failure.objection();
+        let oracle = failure.oracle;
         let failed_at = failure.at().unwrap_or(ended_at);
         let moment = failed_at / 1_000;
         let named = named_in(objection);
@@ -163,7 +164,8 @@ impl fmt::Display for Summary {
 /// Writes a text behind the first columns, on as many lines as it needs.
 fn wrap(mut lines: String, text: &str) -> String {
     let indent = lines.chars().count();
-    let (room, mut used) = (WIDTH.saturating_sub(indent).max(EVENT_CHARS_MIN), 0);
+    let room = WIDTH.saturating_sub(indent).max(EVENT_CHARS_MIN);
+    let mut used = 0;
     for word in text.split_whitespace() {
         let length = word.chars().count();
         if used > 0 && used + 1 + length > room {
@@ -240,7 +242,8 @@ pub(super) fn all_events(plan: Option<&Plan>, log: &EventLog, until: u64) -> Vec
         let sentences = shared.iter().map(|part| faults::sentence(&part.fault, noun, &plan.shape));
         let named = sentences.flat_map(|sentence| named_in(&sentence));
         let subjects = named.filter(|subject| subject.member().is_some()).collect();
-        let (at, what) = (shared[0].at / 1_000, faults::shared_sentence(shared, noun, &plan.shape));
+        let at = shared[0].at / 1_000;
+        let what = faults::shared_sentence(shared, noun, &plan.shape);
         Event { subjects, ..Event::new(at, Kind::Fault, TIMED_FAULT.to_owned(), what) }
     });
     let mut events: Vec<_> = observed.chain(timed).collect();
@@ -264,7 +267,8 @@ fn writes(written: &[Written], subjects: &BTreeSet<Subject>) -> Vec<Event> {
             }
             continue;
         }
-        let (index, term) = (write.entry.index, write.entry.term);
+        let index = write.entry.index;
+        let term = write.entry.term;
         let content = super::requests::content_words(&write.entry);
         let what = format!("writes entry {index} of term {term}: {content}");
         let mut event = Event::new(write.at, Kind::Member, format!("member {member}"), what);
@@ -312,7 +316,8 @@ fn choose(
 ) -> Vec<Event> {
     // The times of causes that do not count would crowd out the faults.
     let claim = failure.objection().split("(these do not excuse").next().unwrap_or_default();
-    let (oracle, times) = (failure.oracle, times_in(claim, target.end() / 1_000));
+    let oracle = failure.oracle;
+    let times = times_in(claim, target.end() / 1_000);
     let is_named = |at: u64| times.iter().any(|time| time.abs_diff(at / 1_000) <= 1);
     let named = |event: &Event| {
         let is_dated = is_named(event.at) || is_named(event.end());

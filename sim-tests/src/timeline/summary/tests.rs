@@ -90,7 +90,8 @@ fn panic_and_twin_show_the_last_events_of_their_member() {
 
 #[test]
 fn wrong_transaction_shows_the_operation_that_differs() {
-    let (mut txn, mut reply) = (pb::TxnRequest::default(), pb::TxnResponse::default());
+    let mut txn = pb::TxnRequest::default();
+    let mut reply = pb::TxnResponse::default();
     for count in 0..20 {
         let range = pb::RangeRequest { key: format!("k{count}").into(), ..<_>::default() };
         txn.failure.push(pb::RequestOp { request: Some(request_op::Request::RequestRange(range)) });
@@ -99,7 +100,8 @@ fn wrong_transaction_shows_the_operation_that_differs() {
         reply.responses.push(pb::ResponseOp { response });
     }
     let mut call = event(30, Kind::Read, &[Subject::Call(7)], "transaction");
-    (call.txn, call.result) = (Some(Box::new((txn, reply))), "else: .. (after 1 ms)".to_owned());
+    call.txn = Some(Box::new((txn, reply)));
+    call.result = "else: .. (after 1 ms)".to_owned();
     let summary =
         summary(vec![call], "linear", "operation 7: response 14: count is 14, should be 1");
     let expected =
@@ -113,7 +115,8 @@ fn wrong_call_of_ordinary_length_is_whole_beside_names_of_any_width() {
     let result = "revision 537: then: done (entry 542, after 969 us)";
     for width in 1..50 {
         let mut call = event(30, Kind::Write, &[Subject::Call(7)], request);
-        (call.who, call.result) = ("m".repeat(width), result.to_owned());
+        call.who = "m".repeat(width);
+        call.result = result.to_owned();
         let text = summary(vec![call], "linear", "operation 7 is wrong").to_string();
         let unwrapped = Vec::from_iter(text.split_whitespace()).join(" ");
         assert!(unwrapped.contains(&format!("{request} -> {result}")), "{text}");
@@ -143,7 +146,8 @@ fn entry_that_made_the_state_wrong_is_marked_long_before_the_failure() {
     let mut log = EventLog::default();
     log.written.push(Written { at: 1_500_000, member: MemberId(2), entry });
     log.events = later_faults();
-    let (times, what) = (1_000_000..=2_000_000, "a row is missing".to_owned());
+    let times = 1_000_000..=2_000_000;
+    let what = "a row is missing".to_owned();
     log.origin = Some(Origin::State { times, entries: vec![9], member: Some(2), what });
     let text = "Correctness, agreement, at 30.000000000s: member 2 differs".to_owned();
     let failure = Failure { seed: 1, found: Found::Wrong, oracle: "agreement", text };

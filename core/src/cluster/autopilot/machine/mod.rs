@@ -162,7 +162,8 @@ impl Autopilot {
         if facts.member != self.facts.member {
             return;
         }
-        let (role, before) = (facts.role, self.facts.role);
+        let role = facts.role;
+        let before = self.facts.role;
         if role != before {
             self.status = None;
             self.resize = None;
@@ -180,7 +181,8 @@ impl Autopilot {
 
     /// Answers the question of another machine.
     pub fn answer(&mut self, now: Time, asker: &Profile) -> Profile {
-        let (role, from) = (self.facts.role, MemberId(asker.member));
+        let role = self.facts.role;
+        let from = MemberId(asker.member);
         let is_other = asker.is_open && !asker.is_peer(&self.facts);
         let is_removed = self.facts.removed.contains(&from) && !is_other;
         // The status names a member of another cluster, but not a machine that wants to join one.
@@ -201,7 +203,8 @@ impl Autopilot {
 
     /// Returns the status that the leader has sent last, or says why there is none.
     pub fn status(&self, now: Time) -> QuorateClusterStatus {
-        let (facts, contacts) = (&*self.facts, &self.contacts);
+        let facts = &*self.facts;
+        let contacts = &self.contacts;
         if let Some((status, at)) = &self.status
             && now.since(*at) < self.freshness()
         {
@@ -362,7 +365,8 @@ impl Autopilot {
     }
 
     fn find_leader_at_new_url(&self) -> Option<&String> {
-        let (url, leader) = (self.new_leader_url.as_ref()?, self.facts.role.leader?);
+        let url = self.new_leader_url.as_ref()?;
+        let leader = self.facts.role.leader?;
         let mut found = self.contacts.at(core::slice::from_ref(url));
         found.any(|machine| machine.is_member(&self.facts, leader.get())).then_some(url)
     }
@@ -375,7 +379,8 @@ impl Autopilot {
 
     /// The URLs to ask.
     fn targets(&self) -> Vec<String> {
-        let (facts, settings) = (&*self.facts, &self.settings);
+        let facts = &*self.facts;
+        let settings = &self.settings;
         let has_moved = !self.urls_of(facts.member.get()).contains(&settings.url);
         let is_lost = facts.role.leader.is_none() || has_moved;
         let looks_around = is_lost || facts.role.is_leader;
@@ -401,7 +406,8 @@ impl Autopilot {
 
     /// Tells others where this member is, unless its data is a copy.
     fn locate_self(&mut self, now: Time) {
-        let (member, url) = (self.facts.member, &self.settings.url);
+        let member = self.facts.member;
+        let url = &self.settings.url;
         let Self { settings, facts, contacts, is_located, .. } = &*self;
         if let Some(sign) = copies::find(settings, facts, contacts, *is_located) {
             let advice = sign.to_string();
@@ -521,7 +527,8 @@ impl Autopilot {
             Action::Change(change) => (Some(change.encode(RequestId(0))), None),
             Action::SetRoster(roster) => (None, Some(roster)),
         };
-        let (term, roster_version) = (self.facts.role.term.get(), self.facts.roster.version);
+        let term = self.facts.role.term.get();
+        let roster_version = self.facts.roster.version;
         let step =
             Step { term, members: self.facts.members.to_vec(), roster_version, change, roster };
         let earlier = self.due.take().filter(|due| due.step == step);
@@ -556,7 +563,8 @@ impl Machine for Autopilot {
 
     fn handle_timeout(&mut self, now: Time) {
         let Some(due) = self.next_at.filter(|at| *at <= now) else { return };
-        let (interval, freshness) = (self.settings.election_timeout, self.freshness());
+        let interval = self.settings.election_timeout;
+        let freshness = self.freshness();
         self.next_at = Some(now + interval / TICKS);
         // A process that did not run has heard nobody.
         if now.since(due) > freshness {

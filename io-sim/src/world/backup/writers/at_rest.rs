@@ -29,7 +29,8 @@ struct Folder {
 impl Backups {
     /// Begins with the objects of another bucket, whose faults are over.
     pub(crate) fn copy_bucket(&mut self, original: &Self) {
-        (self.objects, self.quota) = (original.objects.clone(), None);
+        self.objects = original.objects.clone();
+        self.quota = None;
         self.objects.set_quota(false);
         self.harm_found_by = original.harm_found_by;
     }
@@ -172,7 +173,8 @@ impl Folder {
     fn check_expired(&self) -> Result<(), String> {
         let bases = self.catalog.spans.iter().flat_map(|span| &span.bases);
         for base in bases.filter(|base| base.parts.iter().all(|part| self.is_old(part))) {
-            let (objects, index) = (&self.catalog.objects, base.point.position.index);
+            let objects = &self.catalog.objects;
+            let index = base.point.position.index;
             let earlier = &objects[..objects.partition_point(|object| object.name.index() < index)];
             let is_replaced =
                 |object| self.is_old(object) && object.name.last.time_ms < base.point.time_ms;
@@ -213,7 +215,8 @@ impl Folder {
     }
 
     fn check_metrics(&self, span: &Span, machine: &Backup, local: Time) -> Result<(), String> {
-        let (health, status) = (machine.health(local), machine.status(local));
+        let health = machine.health(local);
+        let status = machine.status(local);
         let oldest = status.span.map_or(0, |(first, _)| first.position.index);
         let newest_part = span.bases.last().and_then(|base| base.parts.last());
         let metrics = [

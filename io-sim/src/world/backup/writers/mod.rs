@@ -202,7 +202,8 @@ impl Backups {
         let (leads, owner) = leads.unzip();
         let time_ms = self.time_of_day_ms(site.now, node);
         changes.iter_mut().for_each(|change| change.time_ms = time_ms);
-        let (now, member) = (site.now, &mut site.nodes[node]);
+        let now = site.now;
+        let member = &mut site.nodes[node];
         let Some(settings) = self.settings else { return Vec::new() };
         let running = member.backup.get_or_insert_with(|| {
             if self.rng.one_in(8) {
@@ -276,7 +277,8 @@ impl Backups {
     }
 
     fn run_job<F: Factory>(&mut self, site: &mut Site<'_, F>, node: usize, job: Job) -> Done {
-        let (now, worker) = (site.now, job.worker());
+        let now = site.now;
+        let worker = job.worker();
         let is_faulty = site.has_faults && worker != Worker::Backlog;
         let answer = if is_faulty { self.answer(now) } else { Answer::Honest };
         match answer {
@@ -290,7 +292,8 @@ impl Backups {
         self.follow_quota(site);
         let is_full = worker == Worker::Backlog && site.nodes[node].space.is_low();
         let on_disk = if is_full { Answer::NoSpace } else { Answer::Honest };
-        let (objects, now_ms) = (&self.objects, EPOCH_MS + now / MILLISECOND);
+        let objects = &self.objects;
+        let now_ms = EPOCH_MS + now / MILLISECOND;
         let before = job.deletes_from_bucket().then(|| self.own_objects());
         let backlog = Access { objects: &site.nodes[node].backlog, now_ms, answer: on_disk };
         let bucket = Access { objects, now_ms, answer };
@@ -368,7 +371,8 @@ impl Backups {
             // The time of an entry may be far ahead of all that the bucket shows of its clock.
             let by_bucket = self.objects.last_stored_ms() + 1 + spare_ms;
             let cutoff_ms = by_leader.min(by_bucket).min(EPOCH_MS + since / MILLISECOND);
-            let (objects, timeline) = (self.own_objects(), leads.timeline);
+            let objects = self.own_objects();
+            let timeline = leads.timeline;
             self.actions.push(Action::TellBucket(BucketObservation::Full {
                 objects,
                 timeline,
@@ -384,10 +388,11 @@ impl Backups {
         node: usize,
         call: impl FnOnce(&mut RunningBackup, Time),
     ) {
-        let (now, boot) = (site.now, site.nodes[node].boot);
+        let now = site.now;
+        let boot = site.nodes[node].boot;
         let Some(mut running) = site.nodes[node].backup.take() else { return };
-        let (local, now_ms) =
-            (site.nodes[node].clock.local(now), self.time_of_day_ms(site.now, node));
+        let local = site.nodes[node].clock.local(now);
+        let now_ms = self.time_of_day_ms(site.now, node);
         running.machine.set_time_of_day(local, now_ms);
         let is_healthy = running.times.is_healthy(&running.machine, local, now_ms);
         let before = running.applied;
@@ -446,8 +451,8 @@ impl Backups {
     ) {
         match (output, site.nodes[node].view.clone()) {
             (Output::Job(job), _) => {
-                let (at, run) =
-                    (site.now + self.draw_delay(site.has_faults), BackupEvent::Run(job).into());
+                let at = site.now + self.draw_delay(site.has_faults);
+                let run = BackupEvent::Run(job).into();
                 self.actions.push(Action::Schedule(
                     at,
                     Class::Disk,
@@ -482,7 +487,8 @@ impl Backups {
         }
         // Restores check that the bucket has everything when the metrics say so.
         let Some(RunningBackup { machine, leads, .. }) = &member.backup else { return Ok(()) };
-        let (id, local) = (member.id(), member.clock.local(now));
+        let id = member.id();
+        let local = member.clock.local(now);
         if let Some(lag) = machine.status(local).lag {
             return Err(format!("the backup of member {id} lags by {lag:?}"));
         }
@@ -515,7 +521,8 @@ impl Backups {
             && let Some(leads) = site.nodes[node].backup.as_ref().and_then(|it| it.leads)
         {
             let stretches = std::mem::take(&mut self.stretches);
-            let (timeline, is_harmed) = (leads.timeline, self.harm_found_by > 0);
+            let timeline = leads.timeline;
+            let is_harmed = self.harm_found_by > 0;
             seen.push(BucketObservation::Times { objects, timeline, stretches, is_harmed });
             seen.extend(forks.run(site.nodes[node].directory(), applied, setup));
         }

@@ -39,7 +39,8 @@ impl Backups {
         let uploaded = objects.iter().map(|object| object.name.index()).max().unwrap_or(0);
         self.actions.push(Action::Count("last-uploads"));
         if uploaded < running.applied {
-            let (id, applied) = (member.id(), running.applied);
+            let id = member.id();
+            let applied = running.applied;
             let what = format!("leader {id} stops at entry {applied}, and has uploaded {uploaded}");
             self.actions.push(Action::Object("restore", what));
         }

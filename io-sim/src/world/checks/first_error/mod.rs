@@ -162,7 +162,8 @@ impl<F: Factory> Search<'_, F> {
         };
         let (mut wrong, result) = self.check_after(high, process, check)?;
         let mut what = result.err()?;
-        let (mut low, mut sound) = (process.start.event, process.start);
+        let mut low = process.start.event;
+        let mut sound = process.start;
         while low < high {
             let middle = low.midpoint(high);
             match self.check_after(middle, process, check)? {
@@ -201,8 +202,11 @@ impl<F: Factory> Search<'_, F> {
     /// objection of the same kind after which that check never passes again.
     fn follow_cluster(&mut self, mut ended: Unobserved<F>) -> Option<FirstError> {
         let check = ended.awaited_check()?;
-        let (last, lost) = (check(&mut ended).err()?, ended.lost);
-        let (mut sound, mut first_error, mut due) = (Moment::default(), None, 0);
+        let last = check(&mut ended).err()?;
+        let lost = ended.lost;
+        let mut sound = Moment::default();
+        let mut first_error = None;
+        let mut due = 0;
         self.replay(&mut |world| {
             if world.now() < due {
                 return true;
@@ -241,7 +245,8 @@ impl<F: Factory> Unobserved<F> {
     /// Extends the running processes, which are listed by machine, member and start, to now.
     fn note_processes(&self, processes: &mut BTreeMap<(usize, MemberId, u64), Process>) {
         for (node, machine) in self.nodes.iter().enumerate().filter(|(_, node)| node.is_up()) {
-            let (member, now) = (machine.id(), self.moment_of(node));
+            let member = machine.id();
+            let now = self.moment_of(node);
             let new = Process { node, member, start: now, last_event: 0, last_quiet_event: None };
             let process = processes.entry((node, member, machine.boot)).or_insert(new);
             process.last_event = now.event;
@@ -294,7 +299,8 @@ impl<F: Factory> Unobserved<F> {
         let lost = std::mem::replace(&mut self.lost, lost);
         let grace = std::mem::take(&mut self.compaction_grace);
         let result = check(self);
-        (self.lost, self.compaction_grace) = (lost, grace);
+        self.lost = lost;
+        self.compaction_grace = grace;
         result
     }
 }

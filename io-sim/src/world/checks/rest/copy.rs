@@ -16,16 +16,21 @@ use crate::world::trace::Wanted;
 
 impl<F: Factory, O: Observer> World<F, O> {
     pub(super) fn fresh_copy(&self) -> Self {
-        let (now, factory) = (self.now(), Arc::clone(&self.factory));
+        let now = self.now();
+        let factory = Arc::clone(&self.factory);
         let schedule = Schedule { plan: self.plan.clone(), setup: self.setup_of_copy() };
         let mut copy = Self::assemble(schedule, factory, None, Wanted::default());
-        (copy.rest.is_copy, copy.rest.written) = (true, Some(BTreeSet::new()));
+        copy.rest.is_copy = true;
+        copy.rest.written = Some(BTreeSet::new());
         copy.rest.has_asked_for_alarm = self.rest.has_asked_for_alarm;
         let mut followers = self.inside().filter(|node| Some(*node) != self.leader());
         copy.rest.hears_of_older = Some(followers.any(|node| self.reports_older(node)));
-        (copy.phase, copy.lost) = (Phase::Idling(now), self.lost);
-        (copy.cluster, copy.has_begun) = (self.cluster, self.has_begun);
-        (copy.member_list, copy.past) = (self.member_list.clone(), self.past.clone());
+        copy.phase = Phase::Idling(now);
+        copy.lost = self.lost;
+        copy.cluster = self.cluster;
+        copy.has_begun = self.has_begun;
+        copy.member_list = self.member_list.clone();
+        copy.past = self.past.clone();
         copy.etcd.has_joined = self.etcd.has_joined;
         copy.network.calm_down();
         copy.backups.copy_bucket(&self.backups);

@@ -157,7 +157,8 @@ fn check_log<F: Factory>(member: &Node<F>) -> Result<(), String> {
         return Err("has entries in its log that it never applies".into());
     }
     let Some(from) = member.cuts_log_from else { return Ok(()) };
-    let (config, log) = (&member.config, member.disk.log.synced());
+    let config = &member.config;
+    let log = member.disk.log.synced();
     // A restart must not put off a cut that the number of entries makes due.
     let last_due = LogIndex(from.0 - from.0 % config.snapshot_count.max(1));
     // A cut needs the members at its entry, and a store has only those since the last change.

@@ -59,7 +59,8 @@ pub(super) fn kind_of(entry: &Entry) -> Option<String> {
         return Some("a membership change".into());
     }
     let mut request = InternalRaftRequest::decode(entry.data.clone()).ok()?;
-    (request.header, request.lease_checkpoint) = (None, None);
+    request.header = None;
+    request.lease_checkpoint = None;
     let text = format!("{request:?}");
     let (before, _) = text.split_once(": Some(")?;
     before.rsplit(' ').next().map(String::from)
@@ -80,7 +81,8 @@ fn lasting_facts(facts: &Facts) -> Vec<String> {
 impl<F: Factory, O: Observer> World<F, O> {
     /// `index` is the entry after which the copy was made.
     pub(super) fn inventory(&self, index: u64) -> Inventory {
-        let (mut texts, mut rows) = (BTreeMap::new(), BTreeMap::new());
+        let mut texts = BTreeMap::new();
+        let mut rows = BTreeMap::new();
         // Only the members that have met etcd give up their digest, by which segments are joined.
         let whole_after = if self.etcd.has_joined { u64::MAX } else { index };
         texts.insert("the bucket".into(), self.backups.describe_bucket(whole_after));
@@ -90,7 +92,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let written = written.filter(|kind| has_final_history || *kind != "compaction");
         texts.insert("the new entries of the log".into(), written.cloned().collect());
         for member in self.inside().map(|node| &self.nodes[node]) {
-            let (id, store) = (member.id(), member.disk.store.snapshot());
+            let id = member.id();
+            let store = member.disk.store.snapshot();
             let facts = member.view.iter().flat_map(|view| lasting_facts(view.facts()));
             texts.insert(format!("the status of member {id}"), facts.collect());
             let leases = leases_of(member).map(|lease| format!("{} for {}", lease.id, lease.ttl));

@@ -102,11 +102,14 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Takes the next step of the rest that began at this time.
     pub(crate) fn advance_rest(&mut self, began_at: u64) {
-        let (now, lease_time) = (self.now(), longest_lease_time(&self.plan.shape));
+        let now = self.now();
+        let lease_time = longest_lease_time(&self.plan.shape);
         if self.is_called() {
             let rest = &mut self.rest;
-            (rest.last_call, rest.quiet_since) = (self.clients.last_call, now);
-            (rest.fresh, rest.written) = (None, None);
+            rest.last_call = self.clients.last_call;
+            rest.quiet_since = now;
+            rest.fresh = None;
+            rest.written = None;
             // A slow cluster may need many minutes for the calls that are left of the plan.
             if now > began_at + lease_time {
                 self.clients.workers.iter_mut().for_each(Worker::drop_planned_calls);
@@ -140,7 +143,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn end_rest(&mut self, word: &'static str) {
-        (self.rest.is_over, self.rest.written) = (true, None);
+        self.rest.is_over = true;
+        self.rest.written = None;
         self.note(None, || format!("! {word}"));
         self.count_fired(word);
         self.phase = Phase::Serving(self.now() + TIMEOUT);
@@ -163,10 +167,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.check_usage()?;
         self.note(None, || String::from("! a fresh copy starts"));
         let index = self.inside().map(|node| self.nodes[node].applied.0.get()).max().unwrap_or(0);
-        let (world, leader) = (self.fresh_copy().into(), self.leader());
+        let world = self.fresh_copy().into();
+        let leader = self.leader();
         self.rest.fresh = Some(Fresh { world, index, leader, led_since: None });
         self.rest.copies += 1;
-        (self.rest.quiet_since, self.rest.written) = (now, Some(BTreeSet::new()));
+        self.rest.quiet_since = now;
+        self.rest.written = Some(BTreeSet::new());
         Ok(())
     }
 

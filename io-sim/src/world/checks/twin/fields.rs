@@ -50,10 +50,13 @@ fn describe(path: &str, running: &str, twin: &str) -> String {
 
 /// The text of each field, without that of the fields inside it.
 fn split(name: &str, text: &str) -> BTreeMap<String, String> {
-    let (mut fields, mut path) = (BTreeMap::<String, String>::new(), name.to_owned());
+    let mut fields = BTreeMap::<String, String>::new();
+    let mut path = name.to_owned();
     // For each open bracket: the length of the path before it, if it begins a structure.
     let mut open: Vec<Option<usize>> = Vec::new();
-    let (bytes, mut from, mut at) = (text.as_bytes(), 0, 0);
+    let bytes = text.as_bytes();
+    let mut from = 0;
+    let mut at = 0;
     let mut add = |path: &String, piece: &str, end: &str| match fields.get_mut(path) {
         Some(text) => text.extend([piece, end]),
         None => _ = fields.insert(path.clone(), [piece, end].concat()),

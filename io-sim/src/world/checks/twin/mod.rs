@@ -235,16 +235,19 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn try_twin(&mut self, node: usize, running: Machines<F>, rng: &mut Rng) -> Result<(), String> {
-        let (factory, member) = (&*self.factory, &self.nodes[node]);
+        let factory = &*self.factory;
+        let member = &self.nodes[node];
         let inputs = std::mem::take(self.twins.inputs_of(node));
-        let (now, store) = (member.clock.local(self.queue.now()), member.disk.store.snapshot());
+        let now = member.clock.local(self.queue.now());
+        let store = member.disk.store.snapshot();
         let mut config = member.config.clone();
         config.boot += BOOTS_LATER;
         let state = factory.open_state(&config, Arc::new(store.clone()), now);
         let state = state.map_err(|fault| failed_start(fault.what))?;
         let stored = factory.snapshot_metadata(&state);
         let log = member.disk.log.copy(&stored).map_err(failed_start)?;
-        let (metadata, mut hard_state) = (stored.clone(), log.hard_state);
+        let metadata = stored.clone();
+        let mut hard_state = log.hard_state;
         // The store may have kept a snapshot whose term the log has lost.
         hard_state.term = hard_state.term.max(stored.term);
         let log_end = LogContents { metadata, hard_state, entries: Vec::new() };

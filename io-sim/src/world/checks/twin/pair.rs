@@ -51,7 +51,8 @@ impl<'a, F: Factory> Pair<'a, F> {
         stored: SnapshotMetadata,
         role: Role,
     ) -> Self {
-        let (last, proposed) = (stored.index, Default::default());
+        let last = stored.index;
+        let proposed = Default::default();
         Self { sides, config, opened_at: now, now, last, role, writer: Some(0), proposed }
     }
 
@@ -94,7 +95,8 @@ impl<'a, F: Factory> Pair<'a, F> {
         if self.role.is_leader || !self.sides[0].view.as_ref().is_some_and(is_voter) {
             return Ok(());
         }
-        let (term, leader) = (Term(self.role.term.get() + 1), Some(self.config.member));
+        let term = Term(self.role.term.get() + 1);
+        let leader = Some(self.config.member);
         self.role = Role { term, leader, is_leader: true };
         self.give_both(&StateInput::FromReplica(ToState::Role(self.role)));
         self.begin_term(&Inputs::default())
@@ -167,7 +169,8 @@ impl<'a, F: Factory> Pair<'a, F> {
 
     /// Lets time pass from timer to timer.
     pub(super) fn pass(&mut self, time: Duration) -> Result<(), String> {
-        let (end, mut steps) = (self.now + time, 0);
+        let end = self.now + time;
+        let mut steps = 0;
         while steps < STEPS_AT_ONCE_MAX {
             steps += 1;
             if self.answer(0) || self.answer(1) {
@@ -179,7 +182,8 @@ impl<'a, F: Factory> Pair<'a, F> {
                 return Ok(());
             };
             if at > self.now {
-                (self.now, steps) = (at, 0);
+                self.now = at;
+                steps = 0;
             }
             self.sides.iter_mut().for_each(|side| side.wake(self.now));
         }

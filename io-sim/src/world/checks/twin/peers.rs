@@ -230,7 +230,8 @@ impl<'a, F: Factory> Peers<'a, F> {
         match output {
             ReplicaOutput::Persist(batch) => {
                 if let Some(metadata) = batch.snapshot {
-                    (self.log.metadata, self.log.entries) = (metadata, Vec::new());
+                    self.log.metadata = metadata;
+                    self.log.entries = Vec::new();
                 }
                 self.log.hard_state = batch.hard_state.unwrap_or(self.log.hard_state);
                 self.log.entries.extend(batch.entries);
@@ -243,7 +244,8 @@ impl<'a, F: Factory> Peers<'a, F> {
                 self.inbox.extend(self.answer(&message).map(from_peer));
             }
             ReplicaOutput::ToState(ToState::TakeSnapshot) => {
-                let (metadata, snapshot) = (self.end(), self.store.clone());
+                let metadata = self.end();
+                let snapshot = self.store.clone();
                 let taken = ToReplica::SnapshotTaken { metadata, snapshot };
                 self.inbox.push_back(ReplicaInput::FromState(taken));
             }

@@ -88,7 +88,8 @@ fn isolate<F: Factory>(
 ) -> Option<BTreeSet<Sent>> {
     let Stand { factory, replica, .. } = side;
     let settled = from + ELECTION_TIMEOUTS * config.election_timeout;
-    let (mut now, mut sent) = (from, BTreeSet::new());
+    let mut now = from;
+    let mut sent = BTreeSet::new();
     while now < from + ISOLATED_ELECTIONS * config.election_timeout {
         now += config.heartbeat_interval;
         replica.handle_timeout(now);
@@ -99,7 +100,9 @@ fn isolate<F: Factory>(
                     replica.handle(now, ReplicaInput::Persisted { number: batch.number });
                 }
                 ReplicaOutput::Send { to, message } if now > settled => {
-                    let (term, index, log_term) = (message.term, message.index, message.log_term);
+                    let term = message.term;
+                    let index = message.index;
+                    let log_term = message.log_term;
                     sent.insert(Sent { to, kind: message.r#type(), term, index, log_term });
                 }
                 _ => {}

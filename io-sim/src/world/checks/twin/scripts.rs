@@ -124,9 +124,12 @@ impl<F: Factory> Peers<'_, F> {
 
     /// Adds an entry: a peer that leads appends it, and otherwise the member proposes it.
     fn write(&mut self) {
-        let (index, in_term) = (self.end().index.get() + 1, self.log.hard_state.term);
+        let index = self.end().index.get() + 1;
+        let in_term = self.log.hard_state.term;
         let Some(leader) = self.conditions.leader else {
-            let (id, data, kind) = (RequestId(index), Bytes::new(), EntryKind::Normal);
+            let id = RequestId(index);
+            let data = Bytes::new();
+            let kind = EntryKind::Normal;
             return self.tell(ToReplica::Propose { id, data, kind, in_term, may_forward: false });
         };
         let entries = vec![raftpb::Entry { index, term: in_term.get(), ..Default::default() }];
@@ -155,7 +158,8 @@ impl<F: Factory> Peers<'_, F> {
 
     /// The other followers suspect the leader, and leave it to this member to stand.
     fn silence_leader(&mut self) {
-        (self.conditions.leader, self.conditions.silent) = (None, vec![self.others[0]]);
+        self.conditions.leader = None;
+        self.conditions.silent = vec![self.others[0]];
         let suspect = |peer: &MemberId| Message {
             reject: true,
             ..self.message_at_end(*peer, MessageType::MsgHeartbeatResp)

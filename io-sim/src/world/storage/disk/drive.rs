@@ -120,7 +120,8 @@ impl Disk {
 
     /// Lets the log begin at a position.
     pub(crate) fn cut(&mut self, member: MemberId, metadata: SnapshotMetadata) -> DiskAction {
-        let (index, stored) = (metadata.index, self.stored);
+        let index = metadata.index;
+        let stored = self.stored;
         if index > stored {
             let what = format!("{member} cuts its log at {index}, stored is {stored}");
             return DiskAction::Object("log-cut", what);
@@ -159,7 +160,8 @@ impl Disk {
             DiskOperation::LogSync => return self.complete_log_sync(member, now),
             DiskOperation::StoreWrite => {
                 if let Some(done) = self.store.complete() {
-                    let (number, snapshot) = (done.number, Arc::new(done.snapshot));
+                    let number = done.number;
+                    let snapshot = Arc::new(done.snapshot);
                     actions.push(DiskAction::ToState(StateInput::Stored { number, snapshot }));
                     if done.sync {
                         actions.extend(self.begin(DiskOperation::StoreSync, now));

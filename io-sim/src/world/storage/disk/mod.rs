@@ -119,8 +119,10 @@ impl Pace {
 
     /// Ends all faults of the disk.
     pub fn heal(&mut self) {
-        (self.slow_percent, self.stalled_until) = (100, [0; 2]);
-        (self.hung, self.failing) = (false, false);
+        self.slow_percent = 100;
+        self.stalled_until = [0; 2];
+        self.hung = false;
+        self.failing = false;
     }
 
     /// The random numbers that decide what a crash loses.

@@ -67,7 +67,8 @@ impl Space {
         allocated: u64,
         in_use: u64,
     ) -> bool {
-        let (allocated, in_use) = (allocated * SCALE, in_use * SCALE);
+        let allocated = allocated * SCALE;
+        let in_use = in_use * SCALE;
         let removed = self.size.removed + self.size.in_use.saturating_sub(in_use);
         self.size = StoreSize { allocated, in_use, removed, is_outdated: false };
         self.schedule.consider(now, self.size).is_some()

@@ -138,10 +138,13 @@ impl Store {
             self.durable.apply(&batch.writes);
         }
         if let Some(snapshot) = installed {
-            (self.durable, self.undamaged) = (snapshot, None);
+            self.durable = snapshot;
+            self.undamaged = None;
         }
         self.content = self.durable.clone();
-        (self.epoch, self.executing, self.syncing) = (0, 0, None);
+        self.epoch = 0;
+        self.executing = 0;
+        self.syncing = None;
     }
 
     /// Loses rows of a member that is down, and returns their number. The parameters are those of
@@ -184,7 +187,8 @@ impl Store {
     pub fn restore(&mut self) -> bool {
         let Some(undamaged) = self.undamaged.take() else { return false };
         self.replace(&[]);
-        (self.durable, self.content) = (undamaged.clone(), undamaged);
+        self.durable = undamaged.clone();
+        self.content = undamaged;
         true
     }
 

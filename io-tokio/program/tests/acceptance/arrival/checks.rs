@@ -37,7 +37,8 @@ fn assert_refuses(member: &mut Member, advice: &str) {
 fn member_serves_etcds_default_directory_or_refuses_to_start() {
     let mut site = examined();
     let member = &mut site.cluster.members[0];
-    let (data, folder) = (member.data_dir.clone(), member.working_dir.clone().unwrap());
+    let data = member.data_dir.clone();
+    let folder = member.working_dir.clone().unwrap();
     let flags = member.flags.clone();
     assert_refuses(member, "`quorate utl adopt` makes it Quorate's");
     for is_adopted in [false, true] {
@@ -69,7 +70,8 @@ fn member_serves_etcds_default_directory_or_refuses_to_start() {
 fn member_that_differs_from_etcd_does_not_count_as_done() {
     let mut site = examined();
     let member = &mut site.cluster.members[0];
-    let (flags, folder) = (member.flags.clone(), member.working_dir.take().unwrap());
+    let flags = member.flags.clone();
+    let folder = member.working_dir.take().unwrap();
     Tool::ours().run(&["adopt", text(&member.data_dir)]);
     let restart = |site: &mut Site, more: &[(&str, &str)]| {
         let member = &mut site.cluster.members[0];
@@ -123,7 +125,8 @@ fn first_check_names_obstacles_in_a_file_and_changes_nothing() {
     member.replace_flag("listen-client-http-urls", &format!("http://{}", free_addr()));
     member.replace_flag("experimental-max-learners", "2");
     member.start();
-    let (data, settings) = (member.data_dir.clone(), fs::read_to_string(&file).unwrap());
+    let data = member.data_dir.clone();
+    let settings = fs::read_to_string(&file).unwrap();
     let files = tree(&data);
     let printed = site.ctl(IN_PLACE);
     for row in ["rename it to max-learners", "both listen on", "Quorate needs about"] {
@@ -162,7 +165,8 @@ fn neither_program_starts_adopted_data_with_the_log_of_etcd() {
     Tool::ours().run(&["adopt", text(&member.data_dir), "--wal-dir", text(&log)]);
     assert_refuses(member, "member/snap");
     member.program = program();
-    let (files, own) = (tree(&log), member.data_dir.join("member/wal"));
+    let files = tree(&log);
+    let own = member.data_dir.join("member/wal");
     assert_refuses(member, "is etcd's, and lacks all writes since the adoption");
     fs::rename(&own, log.with_extension("own")).unwrap();
     assert_refuses(member, "is etcd's, and lacks all writes since the adoption");
@@ -208,7 +212,8 @@ fn paths_are_those_outside_the_container_of_etcd() {
     let [volume, inside] = ["volume", "inside"].map(|it| member.log_path.with_extension(it));
     [&volume, &inside].into_iter().for_each(|folder| fs::create_dir(folder).unwrap());
     member.replace_flag("data-dir", text(&inside.join("data")));
-    let (etcd, script) = (member.program.clone(), member.log_path.with_extension("sh"));
+    let etcd = member.program.clone();
+    let script = member.log_path.with_extension("sh");
     let [from, to, etcd, unshare] = [&volume, &inside, &etcd, &unshare].map(|path| text(path));
     let line = format!("exec {unshare} --mount sh -c 'mount --bind {from} {to} && exec {etcd}'");
     fs::write(&script, line).unwrap();

@@ -141,7 +141,8 @@ fn change_members(site: &mut Site) {
 fn raise_alarm(site: &Site) {
     let api = &site.apis()[0];
     let member_id = api.status().unwrap().header.unwrap().member_id;
-    let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Nospace.into());
+    let action = AlarmAction::Activate.into();
+    let alarm = AlarmType::Nospace.into();
     api.answer(api.maintenance().alarm(AlarmRequest { action, member_id, alarm })).unwrap();
     site.refusal("migrate --all-at-once", "an alarm is raised");
     site.ctl("alarm disarm");

@@ -83,7 +83,9 @@ struct Row {
 }
 
 fn rows() -> Vec<Row> {
-    let (mut call, mut before, mut rows) = ("", Vec::new(), Vec::new());
+    let mut call = "";
+    let mut before = Vec::new();
+    let mut rows = Vec::new();
     let mut is_open = false;
     for line in ROWS.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some(name) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {

@@ -100,12 +100,14 @@ impl Side {
                 ask!(self, who, "Auth/UserDelete", AuthUserDeleteResponse, request)
             }
             ["grant", user, role] => {
-                let (user, role) = (user.to_owned(), role.to_owned());
+                let user = user.to_owned();
+                let role = role.to_owned();
                 let request = pb::AuthUserGrantRoleRequest { user, role };
                 ask!(self, who, "Auth/UserGrantRole", AuthUserGrantRoleResponse, request)
             }
             ["revoke", user, role] => {
-                let (name, role) = (user.to_owned(), role.to_owned());
+                let name = user.to_owned();
+                let role = role.to_owned();
                 let request = pb::AuthUserRevokeRoleRequest { name, role };
                 ask!(self, who, "Auth/UserRevokeRole", AuthUserRevokeRoleResponse, request)
             }
@@ -141,11 +143,14 @@ impl Side {
                     None => kind.parse().expect("a kind or a number"),
                 };
                 let perm = Permission { perm_type, key: key(first), range_end: range_end(end) };
-                let (name, perm) = (name.to_owned(), Some(perm));
+                let name = name.to_owned();
+                let perm = Some(perm);
                 permitted(pb::AuthRoleGrantPermissionRequest { name, perm })
             }
             ["forbid", role, first, ref end @ ..] => {
-                let (role, key, range_end) = (role.to_owned(), key(first), range_end(end));
+                let role = role.to_owned();
+                let key = key(first);
+                let range_end = range_end(end);
                 let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
                 let path = "/etcdserverpb.Auth/RoleRevokePermission";
                 self.describe::<pb::AuthRoleRevokePermissionResponse>(who, path, &request)
@@ -180,7 +185,8 @@ impl Side {
                 ask!(self, who, "KV/Compact", CompactionResponse, request)
             }
             ["watch", first, ref more @ ..] => {
-                let (key, range_end) = (key(first), range_end(more));
+                let key = key(first);
+                let range_end = range_end(more);
                 let start_revision = number(more, "rev");
                 let prev_kv = more.contains(&"prev");
                 let fresh = pb::WatchCreateRequest::default();
@@ -331,7 +337,9 @@ impl Side {
                 self.describe::<lock::UnlockResponse>(who, "/v3lockpb.Lock/Unlock", &request)
             }
             ["campaign", name, lease, value] => {
-                let (name, lease, value) = (key(name), number(lease), key(value));
+                let name = key(name);
+                let lease = number(lease);
+                let value = key(value);
                 let request = election::CampaignRequest { name, lease, value };
                 let told: Result<election::CampaignResponse, _> =
                     self.unary(who, "/v3electionpb.Election/Campaign", &request);
@@ -431,7 +439,8 @@ fn txn<'a>(words: &mut impl Iterator<Item = &'a str>) -> pb::TxnRequest {
             "put" => Op::RequestPut(put(next(), next(), &[])),
             "put-prev" => Op::RequestPut(put(next(), next(), &["prev"])),
             "put-lease" => {
-                let (name, lease) = (next(), format!("lease={}", next()));
+                let name = next();
+                let lease = format!("lease={}", next());
                 Op::RequestPut(put(name, "v", &[&lease]))
             }
             "get" => Op::RequestRange(range(next(), &[])),

@@ -62,7 +62,9 @@ pub(crate) type CallResult = Result<String, Status>;
 
 impl Side {
     pub(crate) fn new(server: SocketAddr) -> Self {
-        let (api, tokens, asked) = (Api::new(server), BTreeMap::new(), Cell::new(""));
+        let api = Api::new(server);
+        let tokens = BTreeMap::new();
+        let asked = Cell::new("");
         Self { server, api, tokens, asked, seat: None, learner: 1 }
     }
 
@@ -227,7 +229,8 @@ impl Side {
 
     /// Logs in, and stores the token under the user's name or another one.
     fn log_in(&mut self, who: &str, name: &str, password: &str, under: &str) -> CallResult {
-        let (name, password) = (name.to_owned(), password.to_owned());
+        let name = name.to_owned();
+        let password = password.to_owned();
         let ask = pb::AuthenticateRequest { name, password };
         let answer: pb::AuthenticateResponse =
             self.unary(who, "/etcdserverpb.Auth/Authenticate", &ask)?;
@@ -276,7 +279,8 @@ fn unquote(word: &str) -> &str {
 
 /// Removes the server's IDs from headers; only the revision is compared.
 fn without_headers(text: &str) -> String {
-    let (mut rest, mut kept) = (text, String::new());
+    let mut rest = text;
+    let mut kept = String::new();
     while let Some((before, header)) = rest.split_once("ResponseHeader { ") {
         let (header, after) = header.split_once(" }").expect("a whole header");
         let revision = header.split(", ").find(|field| field.starts_with("revision"));

@@ -43,7 +43,9 @@ fn differences(etcd_program: &Path, name: &str, flag: &str, text: &str) -> Vec<S
     let flags = ["--bcrypt-cost=4", flag].map(str::to_owned);
     let both = reference_etcd::start_both(etcd_program, &flags);
     let mut sides = both.each_ref().map(|cluster| Side::new(cluster.members[0].client));
-    let (mut found, mut last_call, mut paused) = (Vec::new(), Stopwatch::start(), Duration::ZERO);
+    let mut found = Vec::new();
+    let mut last_call = Stopwatch::start();
+    let mut paused = Duration::ZERO;
     for (number, row) in rows(text).enumerate() {
         let called = Stopwatch::start();
         let [etcd, ours] = answer_both(&mut sides, row);
@@ -87,7 +89,8 @@ fn tokens_expire_as_in_etcd() {
     let etcd_program = reference_etcd::find();
     let dir = tempfile::TempDir::new().expect("a directory");
     pairs::write_all(dir.path());
-    let (key, ttl) = (dir.path().join("p256"), SHORT_TTL.as_secs());
+    let key = dir.path().join("p256");
+    let ttl = SHORT_TTL.as_secs();
     let signed =
         format!("--auth-token=jwt,sign-method=ES256,priv-key={},ttl={ttl}s", key.display());
     for (flag, text) in [

@@ -79,10 +79,12 @@ fn old_objects_expire_without_multi_object_delete() {
 
 #[test]
 fn proxy_variables_are_obeyed() {
-    let ((s3, backup), dir) = (filled(), tempfile::tempdir().unwrap());
+    let (s3, backup) = filled();
+    let dir = tempfile::tempdir().unwrap();
     let authority = Authority::new(dir.path(), "authority");
     s3.end_tunnels_with(&authority.issue("bucket", &CertificateSpec::default()));
-    let (proxy, trusted) = (format!("http://me:p%40ss@{}", s3.addr), authority.cert());
+    let proxy = format!("http://me:p%40ss@{}", s3.addr);
+    let trusted = authority.cert();
     // Only the proxy can reach it.
     let far = format!("localhost:{}", free_addr().port());
     for (variable, endpoint, first) in [

@@ -27,12 +27,14 @@ fn written(folder: &Path, flags: &[String]) -> Backup {
 }
 
 fn each_damage_is_named(flags: &[String]) {
-    let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     let backup = written(folder.path(), flags);
     written(other.path(), flags);
     let foreign = fs::read(objects(other.path(), "segment").pop().unwrap()).unwrap();
     let mut segments = objects(folder.path(), "segment");
-    let (last, middle) = (segments.pop().unwrap(), segments.pop().unwrap());
+    let last = segments.pop().unwrap();
+    let middle = segments.pop().unwrap();
     let base = objects(folder.path(), "base").pop().unwrap();
     let cases = [(&base, None), (&middle, Some(2)), (&last, Some(3))];
     for (number, (object, newest)) in cases.into_iter().enumerate() {

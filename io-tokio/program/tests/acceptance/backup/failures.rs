@@ -103,7 +103,8 @@ impl Caller {
 /// Kills a leader before, during and after an outage of the bucket. Returns samples from the time
 /// before each kill, from the time without that member, and from the time after its return.
 fn disturb(cluster: &mut Cluster, load: &Load, set_away: &dyn Fn(bool)) -> Vec<Sample> {
-    let (caller, mut samples) = (Caller::of(cluster), Vec::new());
+    let caller = Caller::of(cluster);
+    let mut samples = Vec::new();
     let mut take_samples = || {
         for _ in 0..number_from("QUORATE_BACKUP_SAMPLES", 18).div_ceil(9) {
             caller.change(samples.len() as i64 + 1);
@@ -194,7 +195,8 @@ fn folder_has_every_revision_despite_failures() {
 #[test]
 #[release_tier(covered_by = "backup::failures::folder_has_every_revision_despite_failures")]
 fn s3_has_every_revision_despite_failures() {
-    let (s3, key) = (S3::start(), tempfile::NamedTempFile::new().unwrap());
+    let s3 = S3::start();
+    let key = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&key, [7; 32]).unwrap();
     let flags = vec![format!("--backup-key-file={}", key.path().display())];
     let backup = Backup { url: s3.url("backups/a/b"), flags };

@@ -92,7 +92,8 @@ impl MockS3 {
 
 /// Answers requests until the connection ends, or becomes a tunnel.
 fn serve(stream: impl Read + Write, state: &Mutex<State>) -> io::Result<Option<Arc<ServerConfig>>> {
-    let (mut stream, mut is_reused) = (BufReader::new(stream), false);
+    let mut stream = BufReader::new(stream);
+    let mut is_reused = false;
     loop {
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
@@ -145,7 +146,8 @@ impl State {
     fn list(&self, query: &str) -> String {
         let value = |name| query.split('&').find_map(|it| it.strip_prefix(name)).unwrap_or("");
         let hex = |key: &str| key.bytes().fold(String::new(), |all, it| format!("{all}{it:02x}"));
-        let (prefix, after) = (value("prefix=").replace("%2F", "/"), value("continuation-token="));
+        let prefix = value("prefix=").replace("%2F", "/");
+        let after = value("continuation-token=");
         let keys =
             self.objects.iter().filter(|(it, _)| it.starts_with(&prefix) && *hex(it) > *after);
         let mut page = String::new();

@@ -227,7 +227,8 @@ fn cluster_that_began_empty_does_not_hide_the_lost_one() {
 fn entries_that_a_cluster_has_lost_are_not_mixed_in() {
     let (_folder, backup) = Backup::temporary();
     let mut cluster = backup.start(1, &[]);
-    let (copy, member) = (cluster.dir().join("copy"), &mut cluster.members[0]);
+    let copy = cluster.dir().join("copy");
+    let member = &mut cluster.members[0];
     backup.put(member, "kept", "1");
     member.kill();
     copy_folder(&member.data_dir, &copy);
@@ -262,7 +263,8 @@ fn old_objects_expire_on_s3() {
 
 fn new_base_replaces_old_objects(backup: &Backup) {
     let cluster = backup.start(1, &["--backup-retention=4s"]);
-    let (member, api) = (&cluster.members[0], cluster.members[0].api());
+    let member = &cluster.members[0];
+    let api = cluster.members[0].api();
     for seed in 0..40 {
         api.compact(api.put("large", noise(seed, 1 << 20)).unwrap()).unwrap();
     }

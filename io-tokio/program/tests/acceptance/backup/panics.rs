@@ -69,9 +69,12 @@ fn member_names_an_unusable_token_and_follows_its_correction() {
 #[test]
 fn commands_name_unusable_settings_of_a_role() {
     require_quorate();
-    let (s3, file) = (MockS3::start(), tempfile::NamedTempFile::new().unwrap());
-    let (bare, mock) = (s3.addr.to_string(), format!("http://{}", s3.addr));
-    let (role, url) = (serve_role(&s3, r"a\nb"), s3.url("&credentials=machine"));
+    let s3 = MockS3::start();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let bare = s3.addr.to_string();
+    let mock = format!("http://{}", s3.addr);
+    let role = serve_role(&s3, r"a\nb");
+    let url = s3.url("&credentials=machine");
     let token = ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", text(file.path()));
     let identity = ("AWS_WEB_IDENTITY_TOKEN_FILE", text(file.path()));
     for (variables, expected) in [

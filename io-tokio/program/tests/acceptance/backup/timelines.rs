@@ -92,7 +92,8 @@ fn recovered_member_succeeds_its_lost_cluster() {
     let mut cluster = backup.start(1, &[]);
     backup.put(&cluster.members[0], "a", "1");
     backup.put(&cluster.members[0], "a", "2");
-    let (survivor, member) = (cluster.dir().join("survivor"), &mut cluster.members[0]);
+    let survivor = cluster.dir().join("survivor");
+    let member = &mut cluster.members[0];
     member.kill();
     copy_folder(&member.data_dir, &survivor);
     member.start();

@@ -48,7 +48,8 @@ fn idle_cluster_is_told_from_a_stopped_backup() {
     let s3 = MockS3::start();
     let backup = Backup::at(s3.url(""));
     let cluster = backup.start(1, &[]);
-    let (member, api) = (&cluster.members[0], cluster.members[0].api());
+    let member = &cluster.members[0];
+    let api = cluster.members[0].api();
     backup.put(member, "color", "old");
     let idle = at(changed_at(&backup, "color") + Duration::from_secs(7));
     wait_for("a heartbeat", || backup.run("restore", &["--dry-run", &idle]).is_ok());
@@ -71,7 +72,8 @@ fn idle_cluster_is_told_from_a_stopped_backup() {
 
 #[test]
 fn heartbeats_go_on_in_a_bucket_that_keeps_one_version() {
-    let (s3, mut written) = (MockS3::start(), BTreeSet::new());
+    let s3 = MockS3::start();
+    let mut written = BTreeSet::new();
     s3.refuse(move |head| {
         let is_replaced =
             head.starts_with("PUT") && !written.insert(head.lines().next()?.to_owned());

@@ -166,7 +166,8 @@ pub(crate) fn normalize_received(
 /// Events by revision.
 fn join(told: Vec<pb::WatchResponse>) -> WatchResponses {
     let mut events: BTreeMap<i64, Vec<Event>> = BTreeMap::new();
-    let (mut canceled, mut split) = (None, None);
+    let mut canceled = None;
+    let mut split = None;
     let mut is_part = false;
     for response in told {
         if response.canceled {

@@ -33,7 +33,8 @@ fn random_scripts_get_etcds_responses() {
     let count = number_from("QUORATE_COMPAT_SEEDS", usual);
     let operations = number_from("QUORATE_COMPAT_OPERATIONS", OPERATIONS);
     let first = number_from("QUORATE_COMPAT_SEED", 1);
-    let (seeds, results) = (Mutex::new(first..first + count), Mutex::new(Vec::new()));
+    let seeds = Mutex::new(first..first + count);
+    let results = Mutex::new(Vec::new());
     let run_some = || {
         while let Some(seed) = take(&seeds) {
             let result = run_one(&etcd, seed, operations);
@@ -46,7 +47,8 @@ fn random_scripts_get_etcds_responses() {
     std::thread::scope(|scope| {
         (0..PARALLEL_RUNS).for_each(|_| drop(scope.spawn(run_some)));
     });
-    let (mut total, mut failed) = (Stats::default(), Vec::new());
+    let mut total = Stats::default();
+    let mut failed = Vec::new();
     for (seed, result) in results.into_inner().unwrap() {
         match result {
             Ok(stats) => total.add(stats),

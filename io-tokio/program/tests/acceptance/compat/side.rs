@@ -106,7 +106,8 @@ impl Side {
         let mut client = LeaseClient::new(self.channel.clone());
         let asked = async {
             let answers = client.lease_keep_alive(tokio_stream::iter(requests)).await?;
-            let (mut answers, mut received) = (answers.into_inner(), Vec::new());
+            let mut answers = answers.into_inner();
+            let mut received = Vec::new();
             while let Some(mut answer) = answers.message().await? {
                 answer.id = self.scripted(answer.id);
                 received.push(answer);

@@ -91,7 +91,8 @@ impl Servers {
 
     /// Asserts that both servers answer all cases as expected.
     fn assert_all(&self, cases: &[Case]) {
-        let (next, wrong) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+        let next = AtomicUsize::new(0);
+        let wrong = Mutex::new(Vec::new());
         let work = || {
             while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
                 wrong.lock().unwrap().extend(self.compare(case));
@@ -137,7 +138,8 @@ impl Servers {
             (_, None) => false,
         };
         let name = etcd.keys().find(differs)?;
-        let (there, here) = (&etcd[name], &quorate[name]);
+        let there = &etcd[name];
+        let here = &quorate[name];
         Some(format!("{name} is {there} in etcd, {here} here\n{settings}\n"))
     }
 
@@ -205,7 +207,8 @@ fn yaml<'a>(settings: impl Iterator<Item = (&'a str, String)>) -> String {
     let places: BTreeMap<&str, &str> = nested.map(|(place, flag)| (flag, place)).collect();
     let placed: BTreeMap<&str, String> =
         settings.map(|(flag, value)| (places.get(flag).copied().unwrap_or(flag), value)).collect();
-    let (mut text, mut open) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut open = Vec::new();
     for (place, value) in placed {
         let mut maps: Vec<&str> = place.split('.').collect();
         let key = maps.pop().unwrap_or_default();
@@ -239,7 +242,8 @@ fn cases(place: fn(Flags) -> Settings, rows: &[Row]) -> Vec<Case> {
             // Every flag and every value comes once, not every pair of them.
             let count = if values.is_empty() { 0 } else { flags.len().max(values.len()) };
             cases.extend((0..count).map(|at| {
-                let (flag, value) = (flags[at % flags.len()], values[at % values.len()]);
+                let flag = flags[at % flags.len()];
+                let value = values[at % values.len()];
                 Case { settings: place(vec![(flag.to_owned(), value.to_owned())]), is_taken }
             }));
         }

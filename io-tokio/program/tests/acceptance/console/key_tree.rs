@@ -48,7 +48,8 @@ fn large_and_unusual_key_spaces_are_browsed_in_bounded_steps() {
         api.put_all(keys.map(|key| (key, Vec::new()))).unwrap();
     }
     api.put_all((0..120).map(|it| (format!("many/{it:03}/key"), Vec::new()))).unwrap();
-    let (long, deep) = (format!("odd/{}", "w".repeat(5000)), format!("odd/{}", "d/".repeat(500)));
+    let long = format!("odd/{}", "w".repeat(5000));
+    let deep = format!("odd/{}", "d/".repeat(500));
     for key in ["big", "big0", "odd/", "odd//x", &format!("odd/{HOSTILE}/Grüße"), &long, &deep] {
         put(server, key, &"v".repeat(300));
     }
@@ -113,7 +114,8 @@ fn check_detail_stays_at_its_row(browser: &mut Browser) {
 fn check_unusual_names(browser: &mut Browser) {
     expand(browser, "odd/");
     browser.wait_for_text("#found", "0xffff2f");
-    let (hostile, long) = (format!("{HOSTILE}/ 1 key"), "w".repeat(1024) + "…");
+    let hostile = format!("{HOSTILE}/ 1 key");
+    let long = "w".repeat(1024) + "…";
     let names = ["(no name)", "/ 1 key", &hostile, "d/ 1 key", &long, "0xffff2f 1 key"];
     assert_eq!(texts(browser, "#found ul button"), json!(names));
     expand(browser, "0xffff2f");

@@ -102,7 +102,8 @@ fn table_of_limits_tells_delayed_calls_from_refused_ones() {
     let mut browser = Browser::start();
     let (cluster, consoles) = start(1);
     let member = &cluster.members[0];
-    let (name, prefix) = ("slow".to_owned(), Some("/jobs/".into()));
+    let name = "slow".to_owned();
+    let prefix = Some("/jobs/".into());
     set(member.client, Limit { name, prefix, calls_per_second: Some(1), ..Limit::default() });
     let api = member.api();
     while member.metric("quorate_limit_delays_total") == 0.0 {
@@ -121,7 +122,8 @@ fn overview_names_to_root_the_limits_that_refuse_at_any_member() {
     let jobs = Some("/jobs/".into());
     set(other, Limit { prefix: jobs.clone(), ..no_calls("jobs") });
     set(other, Limit { prefix: jobs, is_report_only: true, ..no_calls("dry-run") });
-    let (name, prefix) = ("reports".to_owned(), Some("/reports/".into()));
+    let name = "reports".to_owned();
+    let prefix = Some("/reports/".into());
     set(other, Limit { name, prefix, stored_bytes: Some(250_000), ..Limit::default() });
     browser.resize(1280, 760);
     browser.open(&format!("http://{}/console/", consoles[0]));

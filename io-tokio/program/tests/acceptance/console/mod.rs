@@ -99,7 +99,8 @@ fn grant(member: SocketAddr, id: u64, key: &str) {
 fn with_traffic(member: SocketAddr, puts: u64, work: impl FnOnce()) {
     let mut turns = 0_u64..;
     let put = |order: u64| {
-        let (key, value) = (format!("orders/{:02}", order % 40), format!("order {order}"));
+        let key = format!("orders/{:02}", order % 40);
+        let value = format!("order {order}");
         json!({ "request_put": { "key": base64(&key), "value": base64(&value) } })
     };
     let write_and_read = || {
@@ -207,7 +208,8 @@ fn etcd_leader_is_shown_with_its_program_and_version() {
     let mut browser = Browser::start();
     // etcd must stay the leader.
     let (mut cluster, ctl) = crate::mixed::start_etcds_with(1, &Options::steady(&[]));
-    let (mut new, console) = (cluster.prepare_joiner(1), free_addr());
+    let mut new = cluster.prepare_joiner(1);
+    let console = free_addr();
     new.replace_flag("console", "true");
     new.replace_flag("listen-metrics-urls", &format!("http://{console}"));
     let new = crate::members::admit(&ctl, &cluster, new);
@@ -471,7 +473,8 @@ fn call_as_page(console: SocketAddr, path: &str, token: &str, body: &str) -> (u1
 #[test]
 fn calls_that_write_are_not_served() {
     let (cluster, consoles) = start(1);
-    let (server, console) = (cluster.members[0].client, consoles[0]);
+    let server = cluster.members[0].client;
+    let console = consoles[0];
     put(server, "a", "1");
     let key = json!({ "key": base64("a"), "value": base64("2") }).to_string();
     for path in [
@@ -564,7 +567,8 @@ fn requests_from_other_sites_are_refused() {
 #[test]
 fn calls_without_a_valid_token_are_refused() {
     let (cluster, consoles) = start(1);
-    let (server, console) = (cluster.members[0].client, consoles[0]);
+    let server = cluster.members[0].client;
+    let console = consoles[0];
     put(server, "secret", "1");
     set_up_users(server);
     let everything = json!({ "key": "AA==", "range_end": "AA==" }).to_string();

@@ -36,7 +36,8 @@ impl MockDiscover {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let mock = Self { address, answer: Arc::default(), requests: Arc::default() };
-        let (answer, requests) = (mock.answer.clone(), mock.requests.clone());
+        let answer = mock.answer.clone();
+        let requests = mock.requests.clone();
         std::thread::spawn(move || {
             let mut open = Vec::new();
             for mut stream in listener.incoming().flatten() {
@@ -165,7 +166,8 @@ fn keys_of_maintenance_match_addresses_and_hosts() {
     covered_by = "console::services::list_of_discover_is_only_for_root_and_others_see_their_keys"
 )]
 fn list_of_discover_is_shown_with_states_filtered_and_bounded() {
-    let (mut browser, discover) = (Browser::start(), MockDiscover::start());
+    let mut browser = Browser::start();
+    let discover = MockDiscover::start();
     let (_cluster, console) = start_asking(discover.address);
     let disk = json!({ "datacenter": "east", "served": false, "maintenance": "new disk" });
     let gone = json!({ "datacenter": "east", "preserved": true });
@@ -206,7 +208,8 @@ fn list_of_discover_is_shown_with_states_filtered_and_bounded() {
     covered_by = "console::services::list_of_discover_is_only_for_root_and_others_see_their_keys"
 )]
 fn real_discover_shows_other_formats_and_its_absence() {
-    let (mut browser, http) = (Browser::start(), free_addr());
+    let mut browser = Browser::start();
+    let http = free_addr();
     let (cluster, console) = start_asking(http);
     put(cluster.members[0].client, "user.rpc/7", "192.0.2.7:9000");
     browser.open(&format!("http://{console}/console/#services"));
@@ -247,7 +250,8 @@ fn wrong_answers_of_discover_are_explained() {
 
 #[test]
 fn list_of_discover_is_only_for_root_and_others_see_their_keys() {
-    let (mut browser, discover) = (Browser::start(), MockDiscover::start());
+    let mut browser = Browser::start();
+    let discover = MockDiscover::start();
     let (cluster, console) = start_asking(discover.address);
     let member = cluster.members[0].client;
     discover.list(&json!({ "secret": [instance("secret", "a", "192.0.2.1", &json!({}))] }));

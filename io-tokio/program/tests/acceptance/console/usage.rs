@@ -66,7 +66,8 @@ fn views_name_the_prefix_and_the_client_that_fill_the_store() {
     for (name, kilobytes) in [("orders", 40), ("orders", 60), ("users", 70), ("config", 30)] {
         assert_eq!(put_as(server, "shop/1.4", &format!("/apps/{name}/eu"), kilobytes), 200);
     }
-    let (name, prefix) = ("reports".to_owned(), Some("/apps/reports/".into()));
+    let name = "reports".to_owned();
+    let prefix = Some("/apps/reports/".into());
     let limit = Limit { name, prefix, stored_bytes: Some(250_000), ..Limit::default() };
     change_limits(&api, Change::Set(limit));
     assert_eq!(put_as(server, "reporter/2.1", "/apps/reports/daily", 60), 429);

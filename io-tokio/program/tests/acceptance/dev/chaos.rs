@@ -272,7 +272,8 @@ fn signal_to_the_tool_leaves_nothing() {
 #[test]
 fn other_store_is_used_only_with_consent_and_if_it_is_empty() {
     let cluster = Cluster::start(1);
-    let (project, endpoints) = (Project::new(), cluster.endpoints());
+    let project = Project::new();
+    let endpoints = cluster.endpoints();
     fs::write(project.path("given.chaos"), "compact at event 1 of watch k/").unwrap();
     let flags = format!("--schedule=given.chaos --endpoints={endpoints}");
     let ctl = |words: &[&str]| {

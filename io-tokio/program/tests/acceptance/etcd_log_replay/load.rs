@@ -99,8 +99,10 @@ async fn add_learners(channel: Channel) {
 }
 
 async fn change_roles(auth: &mut AuthClient<Channel>, rng: &mut Rng) {
-    let (user, role) = ((*rng.pick(&USERS)).to_owned(), (*rng.pick(&ROLES)).to_owned());
-    let (key, range_end) = (*rng.pick(&KEYS), *rng.pick(&["", "b", "c", "e", "\0"]));
+    let user = (*rng.pick(&USERS)).to_owned();
+    let role = (*rng.pick(&ROLES)).to_owned();
+    let key = *rng.pick(&KEYS);
+    let range_end = *rng.pick(&["", "b", "c", "e", "\0"]);
     let options = Some(UserAddOptions { no_password: true });
     // Most changes are refused, for all kinds of reasons.
     let _ = match rng.below(20) {
@@ -119,7 +121,8 @@ async fn change_roles(auth: &mut AuthClient<Channel>, rng: &mut Rng) {
             auth.user_revoke_role(revoke).await.err()
         }
         7 | 8 => {
-            let (key, range_end) = (key.into(), range_end.into());
+            let key = key.into();
+            let range_end = range_end.into();
             let revoke = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
             auth.role_revoke_permission(revoke).await.err()
         }
@@ -127,7 +130,8 @@ async fn change_roles(auth: &mut AuthClient<Channel>, rng: &mut Rng) {
         _ => {
             // etcd does not show how many root has: all of them end alike, so none share a key.
             let range_end = if role == "root" { "e" } else { range_end };
-            let (key, range_end) = (key.into(), range_end.into());
+            let key = key.into();
+            let range_end = range_end.into();
             let perm_type = *rng.pick(&[0, 1, 2]);
             let perm = Some(Permission { perm_type, key, range_end });
             let grant = pb::AuthRoleGrantPermissionRequest { name: role, perm };
@@ -152,7 +156,8 @@ async fn fill_large_roles(auth: &mut AuthClient<Channel>, rng: &mut Rng) {
     for (name, keys) in [("small", small), ("ascending", ascending), ("large", large)] {
         auth.role_add(pb::AuthRoleAddRequest { name: name.into() }).await.expect("a new role");
         for (number, key) in keys.into_iter().enumerate() {
-            let (key, range_end) = (format!("{key:02}").into(), format!("z{number}").into());
+            let key = format!("{key:02}").into();
+            let range_end = format!("z{number}").into();
             let perm = Some(Permission { perm_type: 0, key, range_end });
             let grant = pb::AuthRoleGrantPermissionRequest { name: name.into(), perm };
             auth.role_grant_permission(grant).await.expect("a valid range");
@@ -187,7 +192,8 @@ async fn write_as_users(channel: Channel, rng: &mut Rng) -> Vec<(&'static str, S
     let mut kv = KvClient::new(channel);
     for number in 0..WRITES {
         let (_, token) = rng.pick(&tokens);
-        let (key, value) = ((*rng.pick(&KEYS)).into(), format!("{number}").into());
+        let key = (*rng.pick(&KEYS)).into();
+        let value = format!("{number}").into();
         let prev_kv = rng.one_in(2);
         let mut put = Request::new(pb::PutRequest { key, value, prev_kv, ..<_>::default() });
         put.metadata_mut().insert("token", token.parse().expect("plain text"));

@@ -107,7 +107,8 @@ fn nested(depth: usize) -> Vec<u8> {
 }
 
 fn key_calls() -> Calls {
-    let (keys, leases) = (texts(1, &["", "a", "z"]), numbers(3, &[0, LEASE, 99]));
+    let keys = texts(1, &["", "a", "z"]);
+    let leases = numbers(3, &[0, LEASE, 99]);
     let puts = [keys.clone(), texts(2, &["", "v"]), leases, flag(4), flag(5), flag(6)];
     let deletes = [keys, texts(2, &["", "0", "b", "\0"]), flag(3)];
     let filters = (10..=13).flat_map(|field| number(field, -1));
@@ -155,12 +156,14 @@ fn lease_calls() -> Calls {
 
 fn auth_calls() -> Calls {
     let longest = "n".repeat(32_768);
-    let (users, roles) = (["", "ghost", "u"], ["", "ghost", "r"]);
+    let users = ["", "ghost", "u"];
+    let roles = ["", "ghost", "r"];
     let hashes = ["", "no base64", "QQ", "QQ==", "QR==", "Q\r\nQ==\n"];
     let options = or_absent(texts(3, &message(&[flag(1)])));
     let adds = [texts(1, &["", "u"]), texts(2, &["", "pw"]), options, texts(4, &hashes[..2])];
     let then_deleted = |add| [add, ("Auth/UserDelete", field(1, "u"))];
-    let (keys, ends) = (texts(2, &["", "k"]), texts(3, &["", "a", "\0"]));
+    let keys = texts(2, &["", "k"]);
+    let ends = texts(3, &["", "a", "\0"]);
     let permissions = message(&[numbers(1, &[0, 2, 9]), keys.clone(), ends.clone()]);
     let without_password = [field(1, "plain"), field(3, number(1, 1))].concat();
     [
@@ -188,9 +191,11 @@ fn auth_calls() -> Calls {
 
 /// `peer` is a URL at which no member answers.
 fn cluster_calls(peer: &str) -> Calls {
-    let (unknown, urls) = (numbers(1, &[0, 99]), ["no URL", peer]);
+    let unknown = numbers(1, &[0, 99]);
+    let urls = ["no URL", peer];
     let alarms = |action| {
-        let (members, kinds) = (numbers(2, &[0, 99]), numbers(3, &[0, 1, 2, 9, -1]));
+        let members = numbers(2, &[0, 99]);
+        let kinds = numbers(3, &[0, 1, 2, 9, -1]);
         calls("Maintenance/Alarm", &[numbers(1, &[action]), members, kinds])
     };
     let versions = texts(2, &["", "3.6", "9.9"]);

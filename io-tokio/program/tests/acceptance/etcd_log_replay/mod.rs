@@ -43,7 +43,8 @@ fn check_replayed(data_dir: &Path, tokens: &[(&str, String)]) {
         wal::read(&data_dir.join("member/wal"), &SnapshotMetadata::default()).expect("a log");
     let contents = log.load(&SnapshotMetadata::default()).expect("the whole log");
     // It is none of etcd's members, so it only applies their entries.
-    let (id, mut cluster) = (MemberId(2), in_memory::Cluster::new(0, |_| ()));
+    let id = MemberId(2);
+    let mut cluster = in_memory::Cluster::new(0, |_| ());
     cluster.start(id, |it| (it.etcd_members, it.log_is_from_etcd) = (vec![MemberId(1)], true));
     cluster.crash(id).log = contents;
     cluster.restart(id).expect("etcd's log opens");
@@ -51,7 +52,8 @@ fn check_replayed(data_dir: &Path, tokens: &[(&str, String)]) {
     cluster.advance(Duration::from_secs(2));
     let follower = cluster.member(id);
     assert_eq!(follower.outbox.fault, None);
-    let (expected, found) = (listing(&file), listing(&*follower.disk.store));
+    let expected = listing(&file);
+    let found = listing(&*follower.disk.store);
     let difference = expected.iter().zip(&found).find(|(one, other)| one != other);
     assert_eq!(difference, None, "the first row that differs: etcd's, and ours");
     assert_eq!(expected.len(), found.len());

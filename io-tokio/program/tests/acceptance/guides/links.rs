@@ -39,7 +39,8 @@ fn anchors(page: &Path) -> Vec<String> {
 
 #[test]
 fn relative_links_and_anchors_exist() {
-    let (mut checked, mut broken) = (0, Vec::new());
+    let mut checked = 0;
+    let mut broken = Vec::new();
     for page in pages() {
         for (file, anchor) in links(&page) {
             checked += 1;
@@ -56,7 +57,8 @@ fn relative_links_and_anchors_exist() {
 fn every_picture_is_used_by_a_page() {
     let links = pages().into_iter().flat_map(|page| links(&page));
     let used: BTreeSet<PathBuf> = links.filter_map(|(file, _)| file.canonicalize().ok()).collect();
-    let (mut folders, mut pictures) = (vec![workspace().join("docs")], Vec::new());
+    let mut folders = vec![workspace().join("docs")];
+    let mut pictures = Vec::new();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path().canonicalize().unwrap();

@@ -89,7 +89,8 @@ impl<'a> Network<'a> {
     }
 
     fn replace_ports(&mut self, text: &str, host: &str, owner: &'static str) -> String {
-        let (mut rest, mut replaced) = (text, String::new());
+        let mut rest = text;
+        let mut replaced = String::new();
         while let Some((before, after)) = rest.split_once(&format!("{host}:")) {
             let digits = after.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(after.len());
             let (port, after) = after.split_at(digits);

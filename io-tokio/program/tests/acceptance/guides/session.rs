@@ -226,7 +226,8 @@ fn localize(entered: &Entered, network: &mut Network<'_>) -> String {
             true => machine.adapt(&entered.command),
             false => entered.command.clone(),
         };
-        let (command, root) = (network.localize(&command, machine), network.root(machine));
+        let command = network.localize(&command, machine);
+        let root = network.root(machine);
         let root = root.display();
         writeln!(script, "(export ROOT={root}\n{command}\n) & started+=\" $!\"").unwrap();
     }

@@ -24,8 +24,10 @@ fn is_trusted(secret: &Secret, authority: &Path, name: &str, address: &str) -> b
 
 #[test]
 fn certificate_has_the_names_of_its_machine() {
-    let (secret, dir) = (Secret::new(), TempDir::with_prefix("names").unwrap());
-    let (client, peer) = (free_addr(), free_addr());
+    let secret = Secret::new();
+    let dir = TempDir::with_prefix("names").unwrap();
+    let client = free_addr();
+    let peer = free_addr();
     let hosts = format!(
         "{} first.listed.test alias.test grün.test # remark.test\n\
          127.0.1.1 box.full.test box\n192.0.2.1 other.test\n",

@@ -33,13 +33,16 @@ fn fingerprint(secret: &Secret) -> String {
     covered_by = "join::leaderless::restarted_member_explains_itself_and_lets_calls_wait"
 )]
 fn machine_explains_itself_before_a_first_start_without_warnings() {
-    let (mut machines, curl) = (Machines::new(3, 3, &[]), find_client("curl"));
-    let (metrics, absent) = (free_addr(), machines[2].peer_url());
+    let mut machines = Machines::new(3, 3, &[]);
+    let curl = find_client("curl");
+    let metrics = free_addr();
+    let absent = machines[2].peer_url();
     machines[0].replace_flag("listen-metrics-urls", &format!("http://{metrics}"));
     [0, 1].into_iter().for_each(|at| machines[at].spawn());
     check_pages(metrics, &absent);
     assert!(!get(metrics, "/metrics").1.contains("quorate_disk_free_bytes"));
-    let (status, own) = (machines.ctl(0, "cluster status"), fingerprint(&machines.secret));
+    let status = machines.ctl(0, "cluster status");
+    let own = fingerprint(&machines.secret);
     assert!(status.contains(&format!("the view of m0.\nSecret: current {own}.\n")), "{status}");
     assert!(status.contains(&absent), "{status}");
     // curl offers HTTP/2, too.
@@ -94,7 +97,8 @@ fn root_recovers_a_running_member_only_after_the_data_is_lost() {
     for words in ["user add root:word", "user add app --no-password", "auth enable", "put a kept"] {
         machines.ctl(2, words);
     }
-    let (all, flag) = (machines.cluster.endpoints(), machines.secret.flag());
+    let all = machines.cluster.endpoints();
+    let flag = machines.secret.flag();
     let recover = |more: &str| ctl(&all, &format!("{flag} cluster recover{more}"));
     recover("").unwrap();
     [0, 1].into_iter().for_each(|at| machines.wipe(at));
@@ -125,10 +129,12 @@ fn restarted_member_explains_itself_and_lets_calls_wait() {
     require_quorate();
     let mut cluster = Cluster::start(2);
     cluster.kill_all();
-    let (member, metrics) = (&mut cluster.members[0], free_addr());
+    let member = &mut cluster.members[0];
+    let metrics = free_addr();
     member.replace_flag("listen-metrics-urls", &format!("http://{metrics}"));
     member.spawn();
-    let (port, url) = (member.client, member.url());
+    let port = member.client;
+    let url = member.url();
     check_pages(port, "which needs most voters");
     check_pages(metrics, "which needs most voters");
     assert_eq!(get(metrics, "/health?serializable=true").0, 200);
@@ -188,7 +194,8 @@ fn two_forced_commands_recover_only_one_member() {
     }
     thread::scope(|scope| {
         for member in survivors {
-            let (url, name) = (member.url(), &member.name);
+            let url = member.url();
+            let name = &member.name;
             scope.spawn(move || ctl(&url, &format!("cluster recover {name} --force --wait=10s")));
         }
     });

@@ -52,7 +52,8 @@ fn cluster_grows_and_shrinks_and_keeps_the_data_of_removed_members() {
     let others =
         Load::go_on(load.recorder.clone(), &machines.ports(), 1..5, Duration::from_millis(20));
     // The leader is among those that must go.
-    let (all, last) = (machines.cluster.endpoints(), machines.id(4));
+    let all = machines.cluster.endpoints();
+    let last = machines.id(4);
     let handover = format!("{} move-leader {last}", machines.secret.flag());
     wait_for("a transfer", || ctl(&all, &handover).is_ok());
     assert!(machines.ctl(0, "cluster resize 3").contains("Voters: 3 of 3."));
@@ -115,7 +116,8 @@ fn members_that_all_move_at_once_find_each_other() {
     let mut machines = Machines::new(3, 3, &[]);
     machines.start(&[0, 1, 2]);
     machines.wait_for_voters(&[0, 1, 2]);
-    let (load, ids) = (machines.load(1), [0, 1, 2].map(|at| machines.id(at)));
+    let load = machines.load(1);
+    let ids = [0, 1, 2].map(|at| machines.id(at));
     machines.cluster.kill_all();
     let places = [machines[1].peer, machines[0].peer, free_addr()];
     for (member, place) in machines.cluster.members.iter_mut().zip(places) {
@@ -134,7 +136,8 @@ fn rolling_restart_turns_it_on_and_a_member_added_by_hand_stays() {
     let secret = Secret::new();
     let cluster = Cluster::start_with(3, &Options::with_flags(&[&secret.flag()]));
     let mut machines = Machines { cluster, secret };
-    let (load, list) = (machines.load(1), machines[0].peer_url());
+    let load = machines.load(1);
+    let list = machines[0].peer_url();
     let refusal = machines.secret.ctl(&machines[0], "cluster resize 5").unwrap_err();
     assert!(!refusal.contains("Voters"), "{refusal}");
     for at in 0..3 {
@@ -181,7 +184,8 @@ fn nothing_changes_beside_etcd() {
     let mut cluster = Cluster::prepare(3, &Options::calm(&[]));
     cluster.members[2].program = reference_etcd::find();
     cluster.start_prepared();
-    let (list, all) = (cluster.members[0].peer_url(), cluster.endpoints());
+    let list = cluster.members[0].peer_url();
+    let all = cluster.endpoints();
     let mut newcomer = cluster.prepare_joiner(3);
     cluster.members[0].stop();
     for member in [&mut cluster.members[0], &mut newcomer] {

@@ -15,7 +15,8 @@ fn three_voters(count: usize) -> Machines {
 
 #[test]
 fn forgotten_spare_of_an_earlier_cluster_is_reported_and_stops_no_voter() {
-    let (mut machines, metrics) = (three_voters(4), free_addr());
+    let mut machines = three_voters(4);
+    let metrics = free_addr();
     machines.start(&[3]);
     machines[3].stop();
     (0..3).for_each(|at| machines.wipe(at));
@@ -146,7 +147,8 @@ fn member_restored_outside_the_list_is_joined_and_a_second_restore_exits() {
     let mut machines = Machines::new(1, 3, &[]);
     machines.start(&[0]);
     machines.ctl(0, "put key restored");
-    let (file, folder) = (machines.dir().join("snapshot"), machines[1].data_dir.clone());
+    let file = machines.dir().join("snapshot");
+    let folder = machines[1].data_dir.clone();
     machines.ctl(0, &format!("snapshot save {}", file.display()));
     machines.wipe(0);
     // The member asks at its former URL, so this stands for the default.

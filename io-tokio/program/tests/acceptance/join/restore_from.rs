@@ -238,8 +238,10 @@ fn staged_data_is_discarded_when_a_machine_with_data_returns() {
     let (backup, _) = original(&[]);
     let mut machines = restoring(2, backup.path());
     machines.cluster.members.sort_by_key(|member| member.peer);
-    let (list, own) = (machines[1].flag("join").unwrap().to_owned(), machines[1].peer_url());
-    let (full, empty) = (machines[1].data_dir.clone(), machines.dir().join("empty"));
+    let list = machines[1].flag("join").unwrap().to_owned();
+    let own = machines[1].peer_url();
+    let full = machines[1].data_dir.clone();
+    let empty = machines.dir().join("empty");
     machines[1].replace_flag("join", &own);
     machines.start(&[1]);
     machines.ctl(1, "put key new");
@@ -263,7 +265,8 @@ fn staged_data_is_discarded_when_a_machine_with_data_returns() {
 fn wrong_flags_say_what_to_write() {
     require_quorate();
     let folder = tempfile::tempdir().unwrap();
-    let (join, from) = ("--join=http://127.0.0.1:2380", "--restore-from=file:///backup");
+    let join = "--join=http://127.0.0.1:2380";
+    let from = "--restore-from=file:///backup";
     for (flags, advice) in [
         (&[from][..], "needs --join"),
         (&[join, "--restore-at=2026-03-01T09:41:00Z"], "need --restore-from"),
@@ -292,7 +295,8 @@ fn each_restore_begins_at_a_later_revision_wherever_it_backs_up() {
 
 #[test]
 fn survivor_that_is_older_than_the_backup_is_recovered_only_by_force() {
-    let (backup, mut machines) = (tempfile::tempdir().unwrap(), Machines::new(3, 3, &[]));
+    let backup = tempfile::tempdir().unwrap();
+    let mut machines = Machines::new(3, 3, &[]);
     back_up_to(&mut machines, backup.path());
     machines.start(&[0, 1, 2]);
     machines.wait_for_voters(&[0, 1, 2]);

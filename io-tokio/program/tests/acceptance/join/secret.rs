@@ -27,7 +27,8 @@ fn short_certificates_and_a_change_of_the_secret_fail_no_call() {
         machines[at].replace_flag("secret-file", text(copy));
     }
     machines.start(&[0, 1, 2]);
-    let (secret, members) = (&machines.secret, &machines.cluster.members);
+    let secret = &machines.secret;
+    let members = &machines.cluster.members;
     let old = Secret::new();
     fs::copy(&secret.file, &old.file).unwrap();
     old.issue(&["--user=root"]);
@@ -51,7 +52,8 @@ fn short_certificates_and_a_change_of_the_secret_fail_no_call() {
         }
     };
     let served = || served_certificate(members[0].client, &secret.authority, &secret.client);
-    let (load, first) = (machines.load(1), served());
+    let load = machines.load(1);
+    let first = served();
     call_during(&|| let_pass(Duration::from_secs(21)));
     assert_ne!(served(), first);
     call_during(&|| distribute("add"));
@@ -68,7 +70,8 @@ fn short_certificates_and_a_change_of_the_secret_fail_no_call() {
 
 #[test]
 fn machine_with_another_secret_is_refused_with_the_cause_on_both_sides() {
-    let (mut machines, other) = (Machines::new(1, 2, &[]), Secret::new());
+    let mut machines = Machines::new(1, 2, &[]);
+    let other = Secret::new();
     machines.start(&[0]);
     machines[1].replace_flag("secret-file", text(&other.file));
     machines[1].spawn();
@@ -83,7 +86,9 @@ fn machine_with_another_secret_is_refused_with_the_cause_on_both_sides() {
 
 #[test]
 fn issued_certificate_is_its_user_and_no_member_and_its_expiry_is_a_metric() {
-    let (secret, metrics, curl) = (Secret::new(), free_addr(), find_client("curl"));
+    let secret = Secret::new();
+    let metrics = free_addr();
+    let curl = find_client("curl");
     let listen = format!("--listen-metrics-urls=http://{metrics}");
     let cluster = Cluster::start_steady(1, &[&secret.flag(), &listen, "--bcrypt-cost=4"]);
     let member = &cluster.members[0];
@@ -127,7 +132,8 @@ fn issued_certificate_is_its_user_and_no_member_and_its_expiry_is_a_metric() {
 
 #[test]
 fn rolling_restarts_give_the_peers_of_a_plain_cluster_tls() {
-    let (secret, mut cluster) = (Secret::new(), Cluster::start(3));
+    let secret = Secret::new();
+    let mut cluster = Cluster::start(3);
     for scheme in ["http", "https"] {
         let urls: Vec<_> =
             cluster.members.iter().map(|it| format!("{scheme}://{}", it.peer)).collect();

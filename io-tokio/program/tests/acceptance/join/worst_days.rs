@@ -12,7 +12,8 @@ use crate::support::offline::{Tool, ctl, text};
 use crate::support::{Cluster, Options, READY, require_quorate, wait_for};
 
 fn voters(count: usize, flags: &[&str]) -> Machines {
-    let (mut machines, all) = (Machines::new(count, count, flags), Vec::from_iter(0..count));
+    let mut machines = Machines::new(count, count, flags);
+    let all = Vec::from_iter(0..count);
     machines.start(&all);
     machines.wait_for_voters(&all);
     machines
@@ -72,7 +73,8 @@ fn recovery_tells_watchers_and_keeps_the_settings() {
 fn rolled_back_voter_elects_only_the_member_with_all_writes() {
     let mut machines = voters(3, &[]);
     lead(&machines, 2);
-    let (old, dir) = (machines.dir().join("old"), machines[0].data_dir.clone());
+    let old = machines.dir().join("old");
+    let dir = machines[0].data_dir.clone();
     machines[0].kill();
     copy_folder(&dir, &old);
     machines.start(&[0]);
@@ -95,7 +97,8 @@ fn rolled_back_voter_elects_only_the_member_with_all_writes() {
 #[test]
 fn machine_without_its_log_never_answers_that_it_is_empty() {
     let mut machines = Machines::new(2, 2, &[]);
-    let (log, unmounted) = (machines.dir().join("log-disk"), machines.dir().join("unmounted"));
+    let log = machines.dir().join("log-disk");
+    let unmounted = machines.dir().join("unmounted");
     machines[1].replace_flag("wal-dir", text(&log));
     machines.start(&[0, 1]);
     machines.ctl(1, "put key kept");
@@ -154,12 +157,14 @@ fn test_copy_raises_the_alert_and_is_never_restored() {
 #[test]
 #[release_tier(covered_by = "core/src/backup/tests/owners.rs")]
 fn volume_that_is_mounted_after_a_restore_stops_its_member() {
-    let (backup, mut machines) = (tempfile::tempdir().unwrap(), Machines::new(1, 1, &[]));
+    let backup = tempfile::tempdir().unwrap();
+    let mut machines = Machines::new(1, 1, &[]);
     back_up_to(&mut machines, backup.path());
     machines.start(&[0]);
     put(&machines, backup.path(), "old");
     machines[0].stop();
-    let (volume, bare) = (machines[0].data_dir.clone(), machines.dir().join("mount-point"));
+    let volume = machines[0].data_dir.clone();
+    let bare = machines.dir().join("mount-point");
     machines[0].replace_flag("restore-from", &url(backup.path()));
     machines[0].replace_flag("data-dir", text(&bare));
     machines.start(&[0]);
@@ -179,7 +184,8 @@ fn namesake_is_retired_by_its_id_and_never_recovered() {
     let mut machines = Machines::new(3, 4, &["--replace-after=1h"]);
     machines.start(&[0, 1, 2]);
     machines.wait_for_voters(&[0, 1, 2]);
-    let (id, name) = (machines.id(2), machines[2].name.clone());
+    let id = machines.id(2);
+    let name = machines[2].name.clone();
     machines[2].kill();
     machines[3].replace_flag("name", &name);
     machines.start(&[3]);
@@ -199,7 +205,8 @@ fn namesake_is_retired_by_its_id_and_never_recovered() {
 
 #[test]
 fn restores_keep_limits_the_quota_and_retired_names() {
-    let (backup, mut machines) = (tempfile::tempdir().unwrap(), Machines::new(1, 2, &[]));
+    let backup = tempfile::tempdir().unwrap();
+    let mut machines = Machines::new(1, 2, &[]);
     back_up_to(&mut machines, backup.path());
     machines.start(&[0]);
     put(&machines, backup.path(), "first");
@@ -237,7 +244,8 @@ fn status_says_when_full_disks_refuse_writes() {
 #[test]
 #[release_tier(covered_by = "io-sim/src/world/checks/acknowledged_writes.rs")]
 fn old_disk_is_recovered_beyond_the_revisions_of_earlier_recoveries() {
-    let (backup, mut machines) = (tempfile::tempdir().unwrap(), Machines::new(3, 3, &[]));
+    let backup = tempfile::tempdir().unwrap();
+    let mut machines = Machines::new(3, 3, &[]);
     back_up_to(&mut machines, backup.path());
     machines.start(&[0, 1, 2]);
     machines.wait_for_voters(&[0, 1, 2]);

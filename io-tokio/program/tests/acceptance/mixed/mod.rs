@@ -87,7 +87,8 @@ struct Leases {
 
 impl Leases {
     fn keep(addrs: &[SocketAddr]) -> (Arc<Self>, Vec<JoinHandle<()>>) {
-        let (api, granted) = (Api::new(addrs[0]), Stopwatch::start());
+        let api = Api::new(addrs[0]);
+        let granted = Stopwatch::start();
         let grant = |ttl| (wait_for_some("a lease", || api.grant(ttl).ok()), ttl, granted.into());
         let (is_over, renewers) = <_>::default();
         let leases = Arc::new(Self { is_over, leases: TTLS.map(grant), renewers });

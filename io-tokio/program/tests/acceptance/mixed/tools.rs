@@ -49,7 +49,8 @@ fn cluster_of_three_that_lacks_one_member_is_filled_up_again() {
     let (mut cluster, ctl) = start_etcds_with(3, &Options::with_flags(&[LENIENT]));
     for number in [3, 4] {
         dismiss(&ctl, &mut cluster, 0);
-        let (endpoints, ctl) = (cluster.endpoints(), ctl.at(cluster.endpoints()));
+        let endpoints = cluster.endpoints();
+        let ctl = ctl.at(cluster.endpoints());
         run_until(&endpoints, "migrate --do", "--size 3 if one was removed");
         run_until(&endpoints, "migrate --size 3", "next: add a member");
         let taken = "migrate --size 3 --name m2 --peer-urls http://127.0.0.1:1 --do";

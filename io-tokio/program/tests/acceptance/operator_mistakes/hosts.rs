@@ -106,7 +106,8 @@ impl Hosts {
 
     /// Stops a member as a service manager does.
     pub(super) fn stop(&mut self, host: usize) {
-        let (member, begun) = (self.member(host), Stopwatch::start());
+        let member = self.member(host);
+        let begun = Stopwatch::start();
         if member.is_running() {
             member.signal(Signal::TERM);
         }
@@ -152,7 +153,8 @@ impl Hosts {
         at: &[usize],
         attempt: impl Fn(usize) -> Result<T, Status>,
     ) -> T {
-        let (mut turns, mut last) = (at.iter().cycle(), String::new());
+        let mut turns = at.iter().cycle();
+        let mut last = String::new();
         wait_for_some(what, || {
             let at = turns.next().expect("a member that runs");
             let report = |status: &Status| {
@@ -175,7 +177,8 @@ impl Hosts {
     /// Adds a host as a learner, and waits until all members that run know it: a new etcd ends if
     /// it asks one that does not.
     pub(super) fn add_learner(&mut self, host: usize) {
-        let (others, url) = (self.others(host), self.member(host).peer_url());
+        let others = self.others(host);
+        let url = self.member(host).peer_url();
         let request = pb::MemberAddRequest { peer_ur_ls: vec![url], is_learner: true };
         for at in others {
             self.retry("adding a learner", &[at], |at| {

@@ -120,7 +120,8 @@ fn prepare(hosts: &mut Hosts, host: usize, mistake: Mistake) {
 
 /// Watches a member that was just started, and returns whether it serves.
 fn serves_soon(hosts: &mut Hosts, host: usize) -> bool {
-    let (member, begun) = (hosts.member(host), Stopwatch::start());
+    let member = hosts.member(host);
+    let begun = Stopwatch::start();
     wait_for("the member to open its data", || {
         let has_opened = member.log().contains("starting local member");
         has_opened || !member.is_running() || begun.has_reached(OPENING)

@@ -37,7 +37,8 @@ const ALL: [Step; 8] = [
 ];
 
 pub(super) fn run(seed: u64) {
-    let (mut rng, mut machines) = (Rng::new(seed), Machines::new(3, 4, &["--replace-after=5s"]));
+    let mut rng = Rng::new(seed);
+    let mut machines = Machines::new(3, 4, &["--replace-after=5s"]);
     // Three voters, and the free machine.
     let mut places = [0, 1, 2, 3];
     machines.start(&places[..3]);

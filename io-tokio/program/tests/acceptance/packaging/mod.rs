@@ -86,7 +86,8 @@ fn metrics_of_alerts_and_dashboard_exist() {
         wait_for(of_peers, || exported().contains(of_peers));
     }
     // It reports alarms only while one is raised.
-    let (action, alarm) = (AlarmAction::Activate.into(), AlarmType::Corrupt.into());
+    let action = AlarmAction::Activate.into();
+    let alarm = AlarmType::Corrupt.into();
     let raise = async |channel| {
         MaintenanceClient::new(channel).alarm(AlarmRequest { action, member_id: 0, alarm }).await
     };
@@ -195,7 +196,8 @@ fn alerts_fire_in_time() {
 #[test]
 fn member_starts_with_the_packaged_configuration() {
     let dir = TempDir::with_prefix("packaging").unwrap();
-    let (client, peer) = (free_addr(), free_addr());
+    let client = free_addr();
+    let peer = free_addr();
     let config = read("systemd/quorate.yaml")
         .replace("/var/lib/quorate", &dir.path().display().to_string())
         + &format!("listen-client-urls: http://{client}\nlisten-peer-urls: http://{peer}\n");
@@ -203,7 +205,8 @@ fn member_starts_with_the_packaged_configuration() {
     fs::write(&path, config).unwrap();
     let mut command = Command::new(linked().program);
     command.arg("--config-file").arg(&path);
-    let (_member, api) = (Following::start(command), Api::new(client));
+    let _member = Following::start(command);
+    let api = Api::new(client);
     wait_for("a member", || api.put("a", b"1".to_vec()).is_ok());
 }
 

@@ -9,7 +9,8 @@ use crate::support::{Cluster, assert_eventually, free_addr};
 
 /// The tools of `east` and `west`. The file `west.env` has a user of the second.
 fn tools(east: &Cluster, west: &Cluster) -> (Tools, Tools) {
-    let (near, mut far) = (Tools::new(east), Tools::new(west));
+    let near = Tools::new(east);
+    let mut far = Tools::new(west);
     far.put("web/a", r#"{"host":"192.0.2.2","port":80}"#);
     far.run("ctl user add root:secret");
     far.run("ctl auth enable");
@@ -28,7 +29,8 @@ fn expect_connected(discover: &Discover, expected: [u64; 2]) {
 #[test]
 #[release_tier(covered_by = "registry::datacenters::lists_and_templates_know_the_data_centre")]
 fn remote_instances_stand_in_for_the_local_ones_even_while_a_cluster_is_away() {
-    let (mut east, mut west) = (Cluster::start(1), Cluster::start_steady(1, &[CHEAP_PASSWORDS]));
+    let mut east = Cluster::start(1);
+    let mut west = Cluster::start_steady(1, &[CHEAP_PASSWORDS]);
     let (near, _far) = tools(&east, &west);
     let mut discover = near.discover(&format!("{FLAGS} --state-file state"));
     expect_connected(&discover, [1, 1]);
@@ -54,7 +56,8 @@ fn remote_instances_stand_in_for_the_local_ones_even_while_a_cluster_is_away() {
 
 #[test]
 fn lists_and_templates_know_the_data_centre() {
-    let (east, mut west) = (Cluster::start(1), Cluster::start_steady(1, &[CHEAP_PASSWORDS]));
+    let east = Cluster::start(1);
+    let mut west = Cluster::start_steady(1, &[CHEAP_PASSWORDS]);
     let (near, far) = tools(&east, &west);
     near.put("web/a", r#"{"host":"192.0.2.1","port":80}"#);
     far.put("db/a", r#"{"host":"192.0.2.3","port":80}"#);
@@ -103,7 +106,8 @@ fn lists_and_templates_know_the_data_centre() {
 
 #[test]
 fn mistakes_about_a_remote_cluster_are_named() {
-    let (east, west) = (Cluster::start(1), Cluster::start_steady(1, &[CHEAP_PASSWORDS]));
+    let east = Cluster::start(1);
+    let west = Cluster::start_steady(1, &[CHEAP_PASSWORDS]);
     let (near, _far) = tools(&east, &west);
     near.write(
         "typo",

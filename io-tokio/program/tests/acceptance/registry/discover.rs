@@ -66,7 +66,8 @@ fn no_query_fails_without_members_or_after_a_restart_without_them() {
 #[test]
 fn state_file_is_found_under_its_older_name_and_with_other_spellings() {
     let mut cluster = Cluster::start(1);
-    let (mut tools, address) = (Tools::new(&cluster), cluster.members[0].client);
+    let mut tools = Tools::new(&cluster);
+    let address = cluster.members[0].client;
     tools.put("web/a", &host(1));
     let older = crc32c::crc32c(format!("{}\n/skydns/\n", cluster.endpoints()).as_bytes());
     let mut discover = tools.discover(&format!("--state-file services-{older:08x}"));
@@ -81,7 +82,9 @@ fn state_file_is_found_under_its_older_name_and_with_other_spellings() {
 #[test]
 fn damaged_state_file_is_not_believed() {
     let mut cluster = Cluster::start(1);
-    let (tools, dns, http) = (Tools::new(&cluster), free_addr(), free_addr());
+    let tools = Tools::new(&cluster);
+    let dns = free_addr();
+    let http = free_addr();
     tools.put("web/a", &host(1));
     let mut discover = tools.discover("--state-file state");
     discover.process.stop();
@@ -109,7 +112,8 @@ fn no_answer_is_empty_during_a_partition_and_all_return() {
     let cluster = Cluster::start(3);
     let relays: Vec<_> = cluster.members.iter().map(|it| Listener::relay(it.client)).collect();
     let endpoints: Vec<_> = relays.iter().map(|relay| relay.address.to_string()).collect();
-    let (near, far) = (Tools::new(&cluster), Tools::at(&endpoints.join(",")));
+    let near = Tools::new(&cluster);
+    let far = Tools::at(&endpoints.join(","));
     let names = ["a", "a", "b", "c", "d", "e"].map(|name| format!("{name}.example.test"));
     let register = |(n, name)| {
         // Their leases expire at different times.
@@ -166,7 +170,8 @@ fn withdrawn_instances_leave_at_once_and_killed_ones_after_a_bounded_time() {
 fn copy_follows_a_compaction_and_a_restore() {
     for mut cluster in both_in_long_runs() {
         let relay = Listener::relay(cluster.members[0].client);
-        let (tools, far) = (Tools::new(&cluster), Tools::at(&relay.address.to_string()));
+        let tools = Tools::new(&cluster);
+        let far = Tools::at(&relay.address.to_string());
         tools.put("web/a", &host(1));
         let discover = far.discover("--command-timeout 3s");
         // An idle member is not taken for a lost one.

@@ -12,7 +12,8 @@ const SLOW_LOGIN: &[&str] = &["--dial-timeout=3m"];
 fn learner_serves_watches_and_logins_only_with_the_flag() {
     require_quorate();
     let mut cluster = Cluster::start_with(1, &Options::with_flags(&[CHEAP_PASSWORDS]));
-    let (mut learner, mut voter) = (cluster.prepare_joiner(1), Tools::new(&cluster));
+    let mut learner = cluster.prepare_joiner(1);
+    let mut voter = Tools::new(&cluster);
     voter.run(&format!("ctl member add m1 --learner --peer-urls {}", learner.peer_url()));
     learner.join(&cluster.members);
     learner.start();

@@ -116,7 +116,8 @@ impl Tools {
 
     /// Starts `discover` for `example.test`, and waits until it has services.
     fn discover(&self, flags: &str) -> Discover {
-        let (dns, http) = (free_addr(), free_addr());
+        let dns = free_addr();
+        let http = free_addr();
         let line =
             format!("discover --zone example.test --listen-dns {dns} --listen-http {http} {flags}");
         let process = self.start(&line, &[]);
@@ -165,7 +166,8 @@ impl Discover {
     }
 
     fn metric(&self, name: &str) -> u64 {
-        let (page, start) = (get(self.http, "/metrics").1, format!("quorate_discover_{name} "));
+        let page = get(self.http, "/metrics").1;
+        let start = format!("quorate_discover_{name} ");
         page.lines().find_map(|line| line.strip_prefix(&start)).unwrap().parse().unwrap()
     }
 }
@@ -206,7 +208,8 @@ struct Listener {
 impl Listener {
     fn start(serve: impl Fn(TcpStream, &AtomicBool) + Clone + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (is_on, is_over) = (Arc::new(AtomicBool::new(true)), Arc::<AtomicBool>::default());
+        let is_on = Arc::new(AtomicBool::new(true));
+        let is_over = Arc::<AtomicBool>::default();
         let this = Self {
             address: listener.local_addr().unwrap(),
             is_on: is_on.clone(),
@@ -216,7 +219,8 @@ impl Listener {
             for stream in
                 listener.incoming().flatten().take_while(|_| !is_over.load(Ordering::SeqCst))
             {
-                let (serve, is_on) = (serve.clone(), is_on.clone());
+                let serve = serve.clone();
+                let is_on = is_on.clone();
                 thread::spawn(move || serve(stream, &is_on));
             }
         });
@@ -226,7 +230,8 @@ impl Listener {
     /// An HTTP server that answers with its name: with status 200, or 503 while it is off.
     fn web(name: &'static str) -> Self {
         Self::start(move |mut stream, is_on| {
-            let (mut request, mut byte) = (Vec::new(), [0]);
+            let mut request = Vec::new();
+            let mut byte = [0];
             while !request.ends_with(b"\r\n\r\n") && stream.read_exact(&mut byte).is_ok() {
                 request.extend(byte);
             }
@@ -242,7 +247,8 @@ impl Listener {
         Self::start(move |client, is_on| {
             let Ok(server) = TcpStream::connect(target) else { return };
             let copy = |mut from: &TcpStream, mut to: &TcpStream| {
-                let (mut buffer, mut is_whole) = ([0; 4096], true);
+                let mut buffer = [0; 4096];
+                let mut is_whole = true;
                 while let Ok(bytes @ 1..) = from.read(&mut buffer) {
                     is_whole &= is_on.load(Ordering::SeqCst);
                     is_whole = is_whole && to.write_all(&buffer[..bytes]).is_ok();

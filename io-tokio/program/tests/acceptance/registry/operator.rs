@@ -44,7 +44,8 @@ fn maintenance_takes_instances_out_of_service_and_back() {
 #[test]
 fn reader_needs_only_its_zone_and_notices_a_new_permission() {
     for cluster in both_in_long_runs() {
-        let (mut root, mut reader) = (Tools::new(&cluster), Tools::new(&cluster));
+        let mut root = Tools::new(&cluster);
+        let mut reader = Tools::new(&cluster);
         root.put("web/a", r#"{"host":"192.0.2.1"}"#);
         for line in [
             "user add root:a",

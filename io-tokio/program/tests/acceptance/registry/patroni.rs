@@ -29,7 +29,9 @@ struct Node {
 
 impl Node {
     fn start(name: &'static str, cluster: &Cluster, dir: &Path, programs: &Path) -> Self {
-        let (api, database, data) = (free_addr(), free_addr(), dir.join(name));
+        let api = free_addr();
+        let database = free_addr();
+        let data = dir.join(name);
         let user = |name| json!({ "username": name, "password": "only-for-tests" });
         let config = json!({
             "scope": "db",

@@ -39,7 +39,8 @@ fn dead_host_leaves_and_only_the_loss_of_most_is_preserved() {
 #[test]
 fn revoked_instances_leave_however_many() {
     for cluster in both() {
-        let (tools, api) = (Tools::new(&cluster), Api::new(cluster.members[0].client));
+        let tools = Tools::new(&cluster);
+        let api = Api::new(cluster.members[0].client);
         let discover = tools.discover("--source go-zero:web");
         let leases = [1, 2, 3, 4].map(|n| {
             let lease = api.grant(600).unwrap();

@@ -83,8 +83,10 @@ fn dig_and_kdig_understand_the_answers() {
 #[test]
 #[release_tier(covered_by = "guides::discovery")]
 fn haproxy_loses_no_request_while_instances_come_and_go() {
-    let (haproxy, cluster) = (find_client("haproxy"), Cluster::start(1));
-    let (tools, proxy) = (Tools::new(&cluster), free_addr());
+    let haproxy = find_client("haproxy");
+    let cluster = Cluster::start(1);
+    let tools = Tools::new(&cluster);
+    let proxy = free_addr();
     let discover = tools.discover("");
     let page = std::fs::read_to_string(workspace().join("docs/discovery.md")).unwrap();
     let config = page.split("```").find(|block| block.contains("server-template")).unwrap();
@@ -101,7 +103,8 @@ fn haproxy_loses_no_request_while_instances_come_and_go() {
     let mut last = None;
     let load = || [(); 4].map(|()| get(proxy, "/").0);
     let codes = repeating(load, || {
-        let (b, c) = (start("b"), start("c"));
+        let b = start("b");
+        let c = start("c");
         expect_servers(proxy, &["a", "b", "c"]);
         a.1.signal(Signal::TERM);
         b.1.signal(Signal::TERM);
@@ -118,9 +121,11 @@ fn haproxy_loses_no_request_while_instances_come_and_go() {
 
 #[test]
 fn prometheus_finds_and_scrapes_targets() {
-    let (prometheus, promtool) = (find_client("prometheus"), find_client("promtool"));
+    let prometheus = find_client("prometheus");
+    let promtool = find_client("promtool");
     let cluster = Cluster::start(1);
-    let (tools, address) = (Tools::new(&cluster), free_addr());
+    let tools = Tools::new(&cluster);
+    let address = free_addr();
     let discover = tools.discover("");
     let config = format!(
         "scrape_configs:\n- job_name: a\n  scrape_interval: 1s\n  http_sd_configs:\n  \
@@ -156,8 +161,10 @@ fn prometheus_finds_and_scrapes_targets() {
 #[test]
 #[release_tier(covered_by = "registry::render::file_follows_keys_and_is_written_only_on_a_change")]
 fn nginx_is_checked_and_reloaded_by_render() {
-    let (nginx, cluster) = (find_client("nginx"), Cluster::start(1));
-    let (tools, proxy) = (Tools::new(&cluster), free_addr());
+    let nginx = find_client("nginx");
+    let cluster = Cluster::start(1);
+    let tools = Tools::new(&cluster);
+    let proxy = free_addr();
     let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let folders = folders.map(|kind| format!("{kind}_temp_path {kind};")).concat();
     let servers = "{% for it in service('web.example.test') %}server {{ it.address }};{% endfor %}";
@@ -191,7 +198,8 @@ fn nginx_is_checked_and_reloaded_by_render() {
 
 #[test]
 fn endpoints_of_etcds_go_client_appear() {
-    let (client, mut cluster) = (go_client(), Cluster::start(1));
+    let client = go_client();
+    let mut cluster = Cluster::start(1);
     let tools = Tools::new(&cluster);
     let discover = tools.discover("--source grpc:services");
     assert_steps(Command::new(client), &mut cluster, &["named_endpoints"]);
@@ -207,7 +215,8 @@ fn same_keys_give_the_records_of_coredns() {
     let coredns =
         find_at(target().join("coredns/coredns"), "no CoreDNS: .ci/clients --release builds it");
     let cluster = Cluster::start(1);
-    let (tools, address) = (Tools::new(&cluster), free_addr());
+    let tools = Tools::new(&cluster);
+    let address = free_addr();
     let lines =
         include_str!("coredns.txt").lines().filter(|it| !it.is_empty() && !it.starts_with('#'));
     let (keys, questions): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with('/'));

@@ -110,7 +110,9 @@ impl Resolver {
         arguments: &'static str,
         main_file: (&'static str, &'static str),
     ) -> Self {
-        let (address, discover_flags, bind_option) = ("127.0.0.1", "", "");
+        let address = "127.0.0.1";
+        let discover_flags = "";
+        let bind_option = "";
         Self {
             program,
             arguments,
@@ -128,7 +130,8 @@ impl Resolver {
 
     /// Runs it in front of `discover` during a test.
     fn run(&self, test: impl FnOnce(&Client) + Send) {
-        let (dig, net) = (find_client("dig"), Net::build(1));
+        let dig = find_client("dig");
+        let net = Net::build(1);
         let mut mounting = Command::new("unshare");
         mounting.arg("--mount").arg(find_optional_client("mount"));
         if !mounting.args(["-t", "tmpfs", "none", "/run"]).status().unwrap().success() {
@@ -257,7 +260,8 @@ fn bind_resolves_services() {
 #[test]
 #[release_tier(covered_by = "registry::resolvers::bind_resolves_services")]
 fn bind_accepts_all_records_with_a_higher_limit() {
-    let (discover_flags, bind_option) = ("--dns-records-max 0", "max-records-per-type 1000;");
+    let discover_flags = "--dns-records-max 0";
+    let bind_option = "max-records-per-type 1000;";
     assert!(page().contains(bind_option));
     Resolver { discover_flags, bind_option, ..Resolver::bind() }.run(|client| {
         put_instances(&client.cluster, "big", 0..150);
@@ -297,7 +301,8 @@ fn numbers_of_instances_that_fit_an_answer_are_those_of_the_page() {
 
 #[test]
 fn haproxy_finds_more_instances_over_tcp_than_fit_a_datagram() {
-    let (haproxy, cluster) = (find_client("haproxy"), Cluster::start(1));
+    let haproxy = find_client("haproxy");
+    let cluster = Cluster::start(1);
     let tools = Tools::new(&cluster);
     put_instances(&cluster, "web", 0..400);
     let discover = tools.discover("--dns-records-max 0");
@@ -310,7 +315,8 @@ fn haproxy_finds_more_instances_over_tcp_than_fit_a_datagram() {
     command.args(["-db", "-f", "cfg"]).current_dir(&tools.dir);
     let _haproxy = Following::start(command);
     let count_servers = || {
-        let (mut stream, mut servers) = (UnixStream::connect(&socket).ok()?, String::new());
+        let mut stream = UnixStream::connect(&socket).ok()?;
+        let mut servers = String::new();
         stream.write_all(b"show servers state\n").ok()?;
         stream.read_to_string(&mut servers).ok()?;
         Some(servers.matches(" 127.0.").count())

@@ -101,7 +101,8 @@ fn help(program: &Path, words: &[&str]) -> String {
 
 /// The commands in a help text.
 fn commands(help: &str) -> BTreeSet<String> {
-    let (mut found, mut title) = (BTreeSet::new(), "");
+    let mut found = BTreeSet::new();
+    let mut title = "";
     for line in help.lines().filter(|line| !line.is_empty()) {
         match line.strip_prefix("  ") {
             None => title = line.trim_end_matches(':'),

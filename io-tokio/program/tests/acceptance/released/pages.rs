@@ -147,7 +147,8 @@ fn grpc_methods_respond_as_released() {
 /// The status code of an answer, and the gRPC code in its body if there is one: `404/5`.
 fn status(server: SocketAddr, request: &str) -> String {
     let mut parts = request.splitn(3, ' ');
-    let (method, path) = (parts.next().expect("a method"), parts.next().expect("a path"));
+    let method = parts.next().expect("a method");
+    let path = parts.next().expect("a path");
     let body = parts.next().unwrap_or_default();
     let head = format!(
         "{method} {path} HTTP/1.1\r\nhost: {server}\r\ncontent-type: application/json\r\n\

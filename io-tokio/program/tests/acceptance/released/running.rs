@@ -49,7 +49,8 @@ impl Running {
     /// output if it ends before.
     pub(super) fn wait_for(&mut self, text: &str) -> Result<(), String> {
         wait_for_some(&format!("the output {text:?}"), || {
-            let (has_ended, output) = (self.has_ended(), self.output());
+            let has_ended = self.has_ended();
+            let output = self.output();
             let is_printed = output.contains(text) && !output.is_empty();
             if has_ended { Some(Err(output)) } else { is_printed.then_some(Ok(())) }
         })

@@ -139,7 +139,8 @@ fn nested_keys() -> BTreeMap<String, String> {
 
 /// The contents of a file with nested keys, as JSON, which is YAML as well.
 fn nested(flags: &Flags) -> Value {
-    let (keys, mut root) = (nested_keys(), Map::new());
+    let keys = nested_keys();
+    let mut root = Map::new();
     root.insert(UNKNOWN.to_owned(), json!(1));
     for (flag, word) in flags {
         let key = keys.get(flag).unwrap_or(flag);

@@ -59,7 +59,8 @@ impl Session {
         let member = &cluster.members[0];
         dns.put("_etcd-client-blue._tcp.example.test", &[member.client.port()]);
         dns.put("_etcd-server-blue._tcp.example.test", &[member.client.port()]);
-        let (pki, mut names) = (Pki::new(), Names::new());
+        let pki = Pki::new();
+        let mut names = Names::new();
         std::fs::write(pki.path("list"), pki.authority.revoke(&[99])).expect("a folder of ours");
         let mut values = vec![
             ("$dir", cluster.dir().display().to_string()),

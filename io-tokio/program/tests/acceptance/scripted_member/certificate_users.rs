@@ -75,7 +75,8 @@ fn open(dir: &TempDir, peer_threads: &IoThreads) -> (Services, Member) {
         timeout: settings.timeout,
     };
     let core = member.core.clone();
-    let (passwords, tokens) = (Passwords::new(4), Tokens::Simple);
+    let passwords = Passwords::new(4);
+    let tokens = Tokens::Simple;
     let context = ServiceContext {
         peers: None,
         core,
@@ -130,7 +131,8 @@ fn refused<T>(outcome: Result<T, Status>) -> (Code, String) {
 
 #[test]
 fn certificate_name_is_the_user() {
-    let (dir, threads) = (TempDir::new().unwrap(), IoThreads::start("peer", 1).unwrap());
+    let dir = TempDir::new().unwrap();
+    let threads = IoThreads::start("peer", 1).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let entered = runtime.enter();
     let (services, member) = open(&dir, &threads);

@@ -44,10 +44,13 @@ use crate::support::{DEADLINE, in_time, wait_for_async};
 /// Facts of a member that leads a single-member cluster.
 pub(super) fn leading() -> Facts {
     let mut facts = Facts::default();
-    (facts.member, facts.cluster) = (MemberId(0xa), ClusterId(0xc));
-    (facts.applied, facts.committed) = (LogIndex(4), LogIndex(4));
+    facts.member = MemberId(0xa);
+    facts.cluster = ClusterId(0xc);
+    facts.applied = LogIndex(4);
+    facts.committed = LogIndex(4);
     facts.role = Role { term: Term(2), leader: Some(MemberId(0xa)), is_leader: true };
-    (facts.cluster_version, facts.is_published) = ("3.7.0".into(), true);
+    facts.cluster_version = "3.7.0".into();
+    facts.is_published = true;
     facts
 }
 
@@ -293,7 +296,8 @@ impl Fake {
             txn_ops_max: 128,
             timeout: SlowThresholds { apply: Duration::from_millis(100), unary: Duration::MAX },
         };
-        let (passwords, tokens) = (Passwords::new(4), Tokens::Simple);
+        let passwords = Passwords::new(4);
+        let tokens = Tokens::Simple;
         ServiceContext {
             peers: None,
             core: self.core.clone(),
@@ -408,7 +412,8 @@ pub(super) fn serve_with<G: Grpc>(
     pages: Pages,
 ) -> Served {
     let authority = bound.address.clone();
-    let (http2, traffic) = (Http2::with_streams(100), Traffic::default());
+    let http2 = Http2::with_streams(100);
+    let traffic = Traffic::default();
     let port = Arc::new(Port {
         etcd: None,
         grpc,

@@ -40,7 +40,8 @@ async fn posted(
     headers: &'static str,
     body: impl Into<Vec<u8>>,
 ) -> (u16, String) {
-    let (request, body) = (format!("POST {path}"), body.into());
+    let request = format!("POST {path}");
+    let body = body.into();
     spawn_blocking(move || ask(server, &request, headers, &body)).await.unwrap()
 }
 

@@ -74,7 +74,8 @@ fn entered(at: i64, oldest: i64) -> Response {
     let kvs = vec![KeyValue { create_revision: oldest, ..KeyValue::default() }];
     let range = OpResponse::ResponseRange(pb::RangeResponse { kvs, ..Default::default() });
     let responses = [put, range].map(|it| pb::ResponseOp { response: Some(it) });
-    let (header, responses) = (header(at), responses.to_vec());
+    let header = header(at);
+    let responses = responses.to_vec();
     Response::Txn(pb::TxnResponse { header, succeeded: true, responses })
 }
 
@@ -89,7 +90,8 @@ fn assert_takes_back(txn: &pb::TxnRequest, key: &'static str, rev: i64) {
 }
 
 fn put_event(value: &'static str, mod_revision: i64) -> Event {
-    let (key, value) = ("n/a".into(), value.into());
+    let key = "n/a".into();
+    let value = value.into();
     let kv = KeyValue { key, value, mod_revision, create_revision: 2, ..KeyValue::default() };
     Event { kv: Some(kv), ..Event::default() }
 }

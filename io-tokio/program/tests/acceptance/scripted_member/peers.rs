@@ -237,7 +237,8 @@ async fn messages_of_a_class_arrive_once_and_in_order() {
     for term in 0..500 {
         a.peers.send(MemberId(2), if term % 2 == 0 { heartbeat(term) } else { append(term) });
     }
-    let (mut urgent, mut bulk) = (Vec::new(), Vec::new());
+    let mut urgent = Vec::new();
+    let mut bulk = Vec::new();
     while urgent.len() + bulk.len() < 500 {
         let (from, message) = b.next_message().await;
         assert_eq!(from, 1);
@@ -394,16 +395,18 @@ async fn cutting(to: std::net::SocketAddr, cuts: usize, bytes: u64) -> (String, 
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let passed = Arc::new(AtomicU64::new(0));
-    let (cuts, count) = (Arc::new(AtomicU64::new(cuts as u64)), passed.clone());
+    let cuts = Arc::new(AtomicU64::new(cuts as u64));
+    let count = passed.clone();
     tokio::spawn(async move {
         while let Ok((near, _)) = listener.accept().await {
             let far = tokio::net::TcpStream::connect(to).await.unwrap();
-            let ((mut near_in, mut near_out), (mut far_in, mut far_out)) =
-                (near.into_split(), far.into_split());
+            let (mut near_in, mut near_out) = near.into_split();
+            let (mut far_in, mut far_out) = far.into_split();
             let back = tokio::spawn(async move {
                 tokio::io::copy(&mut far_in, &mut near_out).await.ok();
             });
-            let (cuts, count) = (cuts.clone(), count.clone());
+            let cuts = cuts.clone();
+            let count = count.clone();
             tokio::spawn(async move {
                 let mut buffer = vec![0; 16 << 10];
                 let mut own = 0;

@@ -61,8 +61,8 @@ async fn run(
 ) -> End {
     let (stopped, mut was_stopped) = oneshot::channel();
     let settings = settings("--listen-metrics-urls=http://127.0.0.1:0");
-    let (peer_threads, io_threads) =
-        (IoThreads::start("peer", 1).unwrap(), IoThreads::start("io", 1).unwrap());
+    let peer_threads = IoThreads::start("peer", 1).unwrap();
+    let io_threads = IoThreads::start("io", 1).unwrap();
     let ports = Ports::listen(&settings, &Keyrings::read(&settings).unwrap()).unwrap();
     let client = ports.client_addresses()[0];
     let metrics = fake.metrics.clone();

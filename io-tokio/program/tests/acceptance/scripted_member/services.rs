@@ -345,7 +345,8 @@ async fn keep_alives_are_answered_in_order_and_end_with_the_client() {
 
 /// Makes an HTTP/1 request, and returns the status code and body.
 async fn get(served: &Served, method: &str, path: &str) -> (u16, String) {
-    let (server, request) = (served.address(), format!("{method} {path}"));
+    let server = served.address();
+    let request = format!("{method} {path}");
     tokio::task::spawn_blocking(move || ask(server, &request, "", b"")).await.unwrap()
 }
 

@@ -213,7 +213,8 @@ impl Api {
 
     /// Reads all keys.
     pub(crate) fn range_all(&self, serializable: bool) -> Result<RangeResponse, Status> {
-        let (key, range_end) = ("\0".into(), "\0".into());
+        let key = "\0".into();
+        let range_end = "\0".into();
         self.answer(self.kv().range(RangeRequest {
             key,
             range_end,
@@ -259,7 +260,8 @@ pub(crate) async fn watch_all(
     channel: Channel,
     start_revision: i64,
 ) -> Result<WatchStream, Status> {
-    let (key, range_end) = ("\0".into(), "\0".into());
+    let key = "\0".into();
+    let range_end = "\0".into();
     let create = WatchCreateRequest { key, range_end, start_revision, ..<_>::default() };
     let mut client = WatchClient::new(channel).max_decoding_message_size(1 << 30);
     Ok(WatchStream(client.watch(creating(vec![create])).await?.into_inner()))

@@ -152,7 +152,8 @@ impl Browser {
 
     /// Waits until the visible text of the selected element contains this text.
     pub(crate) fn wait_for_text(&mut self, selector: &str, text: &str) {
-        let (place, part) = (json!(selector), json!(text));
+        let place = json!(selector);
+        let part = json!(text);
         let claim = format!("document.querySelector({place})?.innerText.includes({part})");
         self.wait_until(&format!("{selector} to say {text:?}"), &claim);
     }
@@ -164,7 +165,8 @@ impl Browser {
 
     /// Waits for a selected button that contains this text, and clicks it.
     pub(crate) fn press_named(&mut self, selector: &str, text: &str) {
-        let (place, part) = (json!(selector), json!(text));
+        let place = json!(selector);
+        let part = json!(text);
         let found = format!(
             "[...document.querySelectorAll({place})].find((it) => it.innerText.includes({part}))"
         );

@@ -36,13 +36,15 @@ pub(crate) struct Ctl {
 impl Ctl {
     /// The etcdctl on `PATH`.
     pub(crate) fn find(cluster: &Cluster) -> Self {
-        let (endpoints, env) = (cluster.endpoints(), Vec::new());
+        let endpoints = cluster.endpoints();
+        let env = Vec::new();
         Self { program: find_client("etcdctl"), endpoints, env }
     }
 
     /// Like `find`, for version 3.7.
     pub(crate) fn newest(cluster: &Cluster) -> Self {
-        let (endpoints, env) = (cluster.endpoints(), Vec::new());
+        let endpoints = cluster.endpoints();
+        let env = Vec::new();
         Self { program: find_newest(), endpoints, env }
     }
 

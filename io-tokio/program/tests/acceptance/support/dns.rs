@@ -29,8 +29,10 @@ impl NameServer {
         let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
         socket.set_read_timeout(Some(POLL_INTERVAL)).expect("a socket");
         let addr = socket.local_addr().expect("a bound socket");
-        let (records, is_over) = (Arc::<Records>::default(), Arc::<AtomicBool>::default());
-        let (known, is_done) = (records.clone(), is_over.clone());
+        let records = Arc::<Records>::default();
+        let is_over = Arc::<AtomicBool>::default();
+        let known = records.clone();
+        let is_done = is_over.clone();
         std::thread::spawn(move || {
             let mut query = [0; 4096];
             while !is_done.load(Ordering::Relaxed) {

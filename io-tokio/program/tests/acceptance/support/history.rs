@@ -78,7 +78,8 @@ pub(crate) struct Recorder {
 
 impl Recorder {
     pub(crate) fn new() -> Self {
-        let (next_id, operations) = (AtomicU64::new(1), Mutex::new(Vec::new()));
+        let next_id = AtomicU64::new(1);
+        let operations = Mutex::new(Vec::new());
         Self { epoch: Instant::now(), next_id, operations }
     }
 

@@ -21,8 +21,9 @@ impl Kube {
         // Calls may come from other threads, which must not look for programs.
         find_client("curl");
         let program = workspace().join("target/kube-apiserver/bin/kube-apiserver");
-        let (secret, address, users) =
-            (&machines.secret, free_addr(), machines.dir().join("users"));
+        let secret = &machines.secret;
+        let address = free_addr();
+        let users = machines.dir().join("users");
         fs::write(&users, "token,admin,admin,system:masters\n").unwrap();
         let mut server = Command::new(find_at(program, "no kube-apiserver"));
         server.args([
@@ -40,7 +41,8 @@ impl Kube {
         server.args(["--bind-address=127.0.0.1", "--advertise-address=127.0.0.1"]);
         server.args(["--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.0.0.0/16"]);
         server.args(flags);
-        let (server, kube) = (Following::start(server), Self(address));
+        let server = Following::start(server);
+        let kube = Self(address);
         wait_for("the API server", || kube.call("readyz", &[]).is_ok());
         (server, kube)
     }

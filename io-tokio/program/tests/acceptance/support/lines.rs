@@ -133,7 +133,8 @@ impl Line {
     fn fields(&self, bytes: &[u8]) -> String {
         let has_ids = ["lease", "member", "alarm", "endpoint", "downgrade", "watch"];
         let has_ids = has_ids.iter().any(|command| self.text.starts_with(command));
-        let (mut rest, mut shown) = (bytes, String::new());
+        let mut rest = bytes;
+        let mut shown = String::new();
         while !rest.is_empty() {
             use prost::encoding::{decode_key, decode_varint};
             let Ok((number, kind)) = decode_key(&mut rest) else { return format!("{bytes:?}") };
@@ -157,7 +158,8 @@ impl Line {
 
 /// Masks all long numbers and hexadecimal IDs.
 fn mask_ids(text: &str) -> String {
-    let (mut masked, mut run) = (String::new(), String::new());
+    let mut masked = String::new();
+    let mut run = String::new();
     for c in text.chars().chain(['\0']) {
         if c.is_ascii_alphanumeric() {
             run.push(c);
@@ -176,7 +178,8 @@ fn mask_ids(text: &str) -> String {
 
 /// Masks all numbers with their units, and all widths.
 fn mask_numbers(text: &str) -> String {
-    let (mut masked, mut last) = (String::new(), ' ');
+    let mut masked = String::new();
+    let mut last = ' ';
     for c in text.chars() {
         let c = match c {
             c if c.is_ascii_digit() || (c == '.' && last == '0') => '0',

@@ -63,8 +63,10 @@ impl Load {
         let (runtime, channels) = background(addrs);
         let is_over = Arc::new(AtomicBool::new(false));
         let spawn = |number| {
-            let (recorder, is_over) = (recorder.clone(), is_over.clone());
-            let (channels, at) = (channels.clone(), number as usize);
+            let recorder = recorder.clone();
+            let is_over = is_over.clone();
+            let channels = channels.clone();
+            let at = number as usize;
             let client = Client { number, channels, at, has_failover, recorder, sequence: 0 };
             runtime.spawn(client.run(pause, is_over))
         };

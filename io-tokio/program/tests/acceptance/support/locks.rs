@@ -53,7 +53,8 @@ impl Locks {
         let (runtime, channels) = background(addrs);
         let shared = Arc::new(Shared::default());
         let spawn = |number| {
-            let (channels, shared) = (channels.clone(), shared.clone());
+            let channels = channels.clone();
+            let shared = shared.clone();
             runtime.spawn(async move {
                 let mut at = number as usize;
                 while !shared.is_over.load(Ordering::Relaxed) {
@@ -87,7 +88,8 @@ pub(crate) fn record_calls(recorder: &Recorder, changes: &Changes) {
     let events = changes.values().flatten();
     let locks = events.filter_map(|event| Some((event.r#type(), event.kv.as_ref()?)));
     for (kind, kv) in locks.filter(|(_, kv)| kv.key.starts_with(NAME.as_bytes())) {
-        let (key, lease) = (kv.key.clone(), kv.lease);
+        let key = kv.key.clone();
+        let lease = kv.lease;
         let calls = match kind {
             EventType::Put => vec![
                 Call::Grant(LeaseGrantRequest { ttl: TTL.as_secs() as i64, id: lease }),

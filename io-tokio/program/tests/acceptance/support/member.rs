@@ -227,7 +227,8 @@ impl Member {
     #[track_caller]
     pub(crate) fn fail_to_start(&mut self) -> String {
         self.spawn();
-        let (status, log) = (self.wait_for_exit(), self.log());
+        let status = self.wait_for_exit();
+        let log = self.log();
         assert!(!status.success() && !log.contains(READY), "{status}: {log}");
         log
     }

@@ -235,7 +235,8 @@ impl BlockingClient {
             let mut client = MaintenanceClient::new(self.channel());
             let answer = client.snapshot(pb::SnapshotRequest {}).await.expect("a snapshot");
             let mut messages = answer.into_inner();
-            let (mut file, mut before) = (Vec::new(), None);
+            let mut file = Vec::new();
+            let mut before = None;
             while let Some(message) = messages.message().await.expect("a message") {
                 assert!((1..=32 << 10).contains(&message.blob.len()));
                 assert_eq!(message.version, "3.7.0");

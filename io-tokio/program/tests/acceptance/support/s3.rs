@@ -51,7 +51,8 @@ impl S3 {
             "-s3.port.iceberg=0",
         ]);
         let ports = ["master", "filer", "volume", "s3"].map(|part| {
-            let (http, grpc) = (free_addr(), free_addr());
+            let http = free_addr();
+            let grpc = free_addr();
             command.arg(format!("-{part}.port={}", http.port()));
             command.arg(format!("-{part}.port.grpc={}", grpc.port()));
             (http, grpc)

@@ -92,7 +92,8 @@ fn size(cells: u16) -> NonZeroU16 {
 }
 
 fn style(cell: &vt100::Cell) -> String {
-    let (mut front, mut back) = (color(cell.fgcolor(), TEXT), color(cell.bgcolor(), GROUND));
+    let mut front = color(cell.fgcolor(), TEXT);
+    let mut back = color(cell.bgcolor(), GROUND);
     if cell.inverse() {
         std::mem::swap(&mut front, &mut back);
     }

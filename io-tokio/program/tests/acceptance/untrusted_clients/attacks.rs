@@ -53,7 +53,8 @@ fn open_incomplete(server: SocketAddr, bytes: &[u8]) -> Vec<Raw> {
 )]
 fn incomplete_connections_block_no_client() {
     require_open_files();
-    let (pki, mut tls_ports) = (Pki::new(), Vec::new());
+    let pki = Pki::new();
+    let mut tls_ports = Vec::new();
     let exposed = Exposed::start_with(3, |member| {
         let tls = free_addr();
         tls_ports.push(tls);
@@ -296,7 +297,8 @@ fn unfinished_messages_share_a_memory_limit() {
 
 /// Makes a thousand concurrent calls for all keys, until more has arrived than the member may hold.
 async fn list_everything(target: SocketAddr, path: &'static str) {
-    let (bytes, mut lists) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
+    let bytes = Arc::new(AtomicU64::new(0));
+    let mut lists = JoinSet::new();
     for _ in 0..20 {
         for calls in vec![connect(target).await; 50] {
             let bytes = bytes.clone();

@@ -40,7 +40,8 @@ fn million_operations_are_refused_before_decoding() {
         let refused = runtime().block_on(async {
             let mut calls = JoinSet::new();
             for _ in 0..TXNS {
-                let (connected, body) = (connect(target).await, Full::new(message.clone()).boxed());
+                let connected = connect(target).await;
+                let body = Full::new(message.clone()).boxed();
                 calls.spawn(async move {
                     call(connected, "/etcdserverpb.KV/Txn", body, &AtomicU64::new(0)).await
                 });
@@ -116,7 +117,8 @@ fn long_reads_do_not_starve_other_clients() {
     let txn = pb::TxnRequest { success: vec![op; RANGES], ..Default::default() };
     let greedy = KvClient::new(channel(target));
     let mut reads = spawn_calls(READS, || {
-        let (mut greedy, txn) = (greedy.clone(), txn.clone());
+        let mut greedy = greedy.clone();
+        let txn = txn.clone();
         async move { assert_eq!(greedy.txn(txn).await.unwrap().get_ref().responses.len(), RANGES) }
     });
     // Another expensive call waits for at most one of them.
@@ -153,7 +155,8 @@ fn hashes_do_not_starve_other_clients() {
 /// Creates root with this password, and enables authentication.
 async fn enable_auth(target: SocketAddr, password: &str) -> Result<(), Status> {
     let mut auth = AuthClient::new(channel(target));
-    let (name, password) = ("root".to_owned(), password.to_owned());
+    let name = "root".to_owned();
+    let password = password.to_owned();
     let root = pb::AuthUserAddRequest { name: name.clone(), password, ..Default::default() };
     auth.user_add(root).await?;
     auth.role_add(pb::AuthRoleAddRequest { name: name.clone() }).await?;
@@ -163,7 +166,8 @@ async fn enable_auth(target: SocketAddr, password: &str) -> Result<(), Status> {
 }
 
 async fn log_in(mut auth: AuthClient<Channel>, password: &str, expected: Code) {
-    let (name, password) = ("root".to_owned(), password.to_owned());
+    let name = "root".to_owned();
+    let password = password.to_owned();
     let answer = auth.authenticate(pb::AuthenticateRequest { name, password }).await;
     assert_eq!(answer.map_or_else(|status| status.code(), |_| Code::Ok), expected);
 }

@@ -28,7 +28,9 @@ fn half_open_handshakes_starve_no_client() {
     let watch = ctl.follow(&["watch", "a", "--rev=2"]);
     assert_eq!(watch.next_lines(3), ["PUT", "a", "1"]);
 
-    let (address, hello, mut kept) = (cluster.members[0].client, client_hello(), VecDeque::new());
+    let address = cluster.members[0].client;
+    let hello = client_hello();
+    let mut kept = VecDeque::new();
     let mut connect = || {
         for bytes in [&[][..], &hello[..40], &hello] {
             let mut stream = TcpStream::connect(address).expect("the member accepts connections");
@@ -58,7 +60,8 @@ fn client_that_leaves_during_its_handshake_is_not_logged_as_rejected() {
     require_quorate();
     let pki = Pki::new();
     let cluster = Cluster::start_with(1, &pki.options().and(&["--log-level=debug"]));
-    let (member, hello) = (&cluster.members[0], client_hello());
+    let member = &cluster.members[0];
+    let hello = client_hello();
     for bytes in [&hello[..40], &hello] {
         let mut stream = TcpStream::connect(member.client).unwrap();
         stream.write_all(bytes).unwrap();

@@ -84,7 +84,8 @@ impl Exposed {
         growth_max: u64,
         attack: impl FnOnce(SocketAddr) -> T,
     ) -> u64 {
-        let (leader, members) = (self.leader(), &self.cluster.members);
+        let leader = self.leader();
+        let members = &self.cluster.members;
         let before = leader.rss_bytes();
         let clients = [leader, &members[(self.leader + 1) % members.len()]].map(Member::api);
         let write_and_read = |api: &Api| {

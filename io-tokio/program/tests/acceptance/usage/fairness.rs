@@ -87,7 +87,8 @@ fn prefix_pays_only_for_its_own_keys_and_only_for_calls_with_an_effect() {
 #[test]
 fn calls_and_resumed_watches_above_a_rate_wait_and_succeed() {
     let (cluster, url) = start(1, &[]);
-    let (member, api) = (&cluster.members[0], cluster.members[0].api());
+    let member = &cluster.members[0];
+    let api = cluster.members[0].api();
     ctl_all(&url, &["limit set app --for-address 127.0.0.0/8 --bytes-per-second 1"]);
     api.put("debt", vec![0; 20]).unwrap();
     let resumed = WatchCreateRequest { key: "k".into(), start_revision: 2, ..<_>::default() };
@@ -114,7 +115,8 @@ fn certificate_names_the_sender_of_json_websockets_and_calls_with_a_token() {
     let mut machines = Machines::new(1, 1, &[]);
     machines.start(&[0]);
     machines.ctl(0, "limit set root --for-user root --calls-per-second 0");
-    let (secret, address) = (&machines.secret, machines[0].client);
+    let secret = &machines.secret;
+    let address = machines[0].client;
     let refusal = "0 calls a second for user";
 
     for header in ["accept: */*", "authorization: stale.1", "grpc-metadata-grpcgateway-accept: a"] {

@@ -76,9 +76,12 @@ impl Cycles {
     fn begin() -> Self {
         let root = tempfile::tempdir().unwrap();
         let disk = FaultyFs::mount(root.path()).unwrap_or_else(|why| ignore(why));
-        let (model, stats) = (Model::default(), Stats::default());
+        let model = Model::default();
+        let stats = Stats::default();
         let folder = PathBuf::new();
-        let (segment_bytes, has_garbage, is_about_names) = (0, false, false);
+        let segment_bytes = 0;
+        let has_garbage = false;
+        let is_about_names = false;
         Self { disk, root, model, folder, segment_bytes, has_garbage, is_about_names, stats }
     }
 
@@ -208,7 +211,8 @@ fn start(folder: &Path, seed: u64, segment_bytes: u64) -> Child {
 pub(crate) fn run_process_under_test(life: &str) {
     let mut parts = life.splitn(3, ' ');
     let mut number = || parts.next().unwrap().parse().unwrap();
-    let (seed, segment_bytes) = (number(), number());
+    let seed = number();
+    let segment_bytes = number();
     member::live(Path::new(parts.next().unwrap()), seed, segment_bytes);
 }
 

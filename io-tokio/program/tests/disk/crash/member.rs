@@ -134,10 +134,12 @@ impl Member {
         }
         let recovered = recovery::open(&dir, Some(ME), &snapshot_of, settings)?;
         let Recovered { stored, snapshot, log, log_writer, store, .. } = recovered;
-        let (log, digest) = (read_log(log.load(&stored)?)?, digest_of(snapshot.as_ref())?);
+        let log = read_log(log.load(&stored)?)?;
+        let digest = digest_of(snapshot.as_ref())?;
         let stored = metadata_of(&stored);
         say(&Report::Found(Found { log: log.clone(), stored, digest }));
-        let (stored_safely, rng) = (stored, Rng::new(seed));
+        let stored_safely = stored;
+        let rng = Rng::new(seed);
         let _dir = dir;
         Ok(Self { _dir, log_writer, store, rng, log, stored, stored_safely, installed: 0 })
     }
@@ -234,7 +236,8 @@ impl Member {
         self.log_writer.append(&persists)?;
         for batch in batches {
             if let Some(metadata) = batch.snapshot {
-                (self.log.metadata, self.log.terms) = (metadata, Vec::new());
+                self.log.metadata = metadata;
+                self.log.terms = Vec::new();
             }
             batch.entries.iter().for_each(|entry| self.log.put(*entry));
             self.log.hard = batch.hard.unwrap_or(self.log.hard);
@@ -245,7 +248,8 @@ impl Member {
     fn write(&mut self, positions: &[Metadata]) -> Result<(), StorageFault> {
         let last = positions.last().copied().unwrap_or(self.stored);
         let writes = writes_of_all(positions);
-        let (epoch, index) = (self.installed, LogIndex(last.index));
+        let epoch = self.installed;
+        let index = LogIndex(last.index);
         self.store.write(Batch { epoch, index, writes, ..Batch::default() })?;
         self.stored = last;
         Ok(())
@@ -263,7 +267,8 @@ impl Member {
         })?;
         self.store.install(&metadata.to_snapshot())?;
         self.installed += 1;
-        (self.stored, self.stored_safely) = (metadata, metadata);
+        self.stored = metadata;
+        self.stored_safely = metadata;
         say(&Report::Done);
         let hard = HardFields { term: metadata.term, vote: 0, commit: metadata.index };
         let start = Append { snapshot: Some(metadata), entries: Vec::new(), hard: Some(hard) };
@@ -297,7 +302,8 @@ fn persist(batch: &Append) -> Persist {
 }
 
 fn announcement(metadata: Metadata) -> SnapshotHeader {
-    let (index, term) = (metadata.index, metadata.term);
+    let index = metadata.index;
+    let term = metadata.term;
     let metadata = raftpb::SnapshotMetadata { index, term, conf_state: None };
     let snapshot = raftpb::Snapshot { metadata: Some(metadata), ..Default::default() };
     let announce = raftpb::Message { snapshot: Some(snapshot), ..Default::default() };

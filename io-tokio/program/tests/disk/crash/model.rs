@@ -52,7 +52,8 @@ impl Model {
 
     /// A new process starts.
     pub(crate) fn start(&mut self) {
-        (self.step, self.has_opened) = (None, false);
+        self.step = None;
+        self.has_opened = false;
     }
 
     fn begin(&mut self, step: &Step) {
@@ -97,7 +98,8 @@ impl Model {
         let ends = self.batches.iter().filter_map(|positions| positions.last()).copied();
         let mut ends = std::iter::once(self.stored).chain(ends);
         let Some(count) = ends.position(|end| end == found.stored) else {
-            let (stored, batches) = (self.stored, &self.batches);
+            let stored = self.stored;
+            let batches = &self.batches;
             return Err(format!("{:?} stored, not {stored:?} or of {batches:?}", found.stored));
         };
         self.settle_rows(count);
@@ -113,7 +115,8 @@ impl Model {
             may_be.push(view(&log, found.stored));
         }
         if !may_be.contains(&found.log) {
-            let (stored, log) = (found.stored, &found.log);
+            let stored = found.stored;
+            let log = &found.log;
             return Err(format!("{stored:?} stored, the log is {log:?}, not one of {may_be:?}"));
         }
         self.log = found.log.clone();
@@ -137,11 +140,13 @@ fn view(log: &Log, stored: Metadata) -> Log {
     let reaches = log.last() >= stored.index;
     let parts = log.term_at(stored.index).is_some_and(|term| term != stored.term);
     if !reaches || parts {
-        (log.metadata, log.terms) = (stored, Vec::new());
+        log.metadata = stored;
+        log.terms = Vec::new();
     }
     let term = log.terms.last().copied().unwrap_or(0).max(log.metadata.term);
     if log.hard.term < term {
-        (log.hard.term, log.hard.vote) = (term, 0);
+        log.hard.term = term;
+        log.hard.vote = 0;
     }
     log.hard.commit = log.hard.commit.max(log.metadata.index);
     log

@@ -27,7 +27,8 @@ pub(crate) struct Metadata {
 
 impl Metadata {
     pub(crate) fn to_snapshot(self) -> SnapshotMetadata {
-        let (index, term) = (LogIndex(self.index), Term(self.term));
+        let index = LogIndex(self.index);
+        let term = Term(self.term);
         SnapshotMetadata { index, term, ..SnapshotMetadata::default() }
     }
 }
@@ -152,7 +153,8 @@ pub(crate) fn entry(metadata: Metadata) -> Entry {
         1 => 9_000,
         _ => sample_below(700, random(metadata, 1)),
     };
-    let (index, term) = (LogIndex(metadata.index), Term(metadata.term));
+    let index = LogIndex(metadata.index);
+    let term = Term(metadata.term);
     Entry { index, term, kind: EntryKind::Normal, data: blob(metadata, size) }
 }
 
@@ -186,7 +188,8 @@ pub(crate) fn writes(metadata: Metadata) -> Vec<Write> {
         writes.push(row(Table::Key, record_key(old), None));
     }
     if metadata.index == LAYOUT_CHANGES_AT {
-        let (key, number) = (Bytes::from_static(b"quorate.layout"), layout::LAYOUT);
+        let key = Bytes::from_static(b"quorate.layout");
+        let number = layout::LAYOUT;
         writes.push(row(Table::Meta, key, Some(meta::encode_number(number))));
     }
     let tables = [Table::Lease, Table::AuthUsers, Table::Members, Table::Cluster, Table::Alarm];

@@ -35,7 +35,8 @@ impl SegmentFolder {
 
     /// Creates nothing before the first segment.
     pub(in crate::disk) fn within(generation: &Path) -> Arc<Self> {
-        let (path, open_files) = (generation.join(FOLDER), Cache::new(FILES_MAX));
+        let path = generation.join(FOLDER);
+        let open_files = Cache::new(FILES_MAX);
         Arc::new(Self { path, open_files, next_number: AtomicU64::new(1) })
     }
 
@@ -116,7 +117,8 @@ impl SegmentFile {
         let values = match read() {
             // One failure is no reason to replace the store, or to stop a single member.
             Err(error) if unreadable::is_bad_block(&error) => {
-                let (path, error) = (self.path(), unreadable::note(&error));
+                let path = self.path();
+                let error = unreadable::note(&error);
                 read().inspect(|_| {
                     tracing::warn!(path = %path.display(), error, "a block needed a second read");
                 })

@@ -164,10 +164,12 @@ impl Index {
         let mut row = Vec::new();
         let mut put = |numbers: [u64; 3]| numbers.map(|number| encode_varint(number, &mut row));
         for block in first..self.blocks.len() {
-            let ((stored, checksum), records) = (self.stored(block), self.records_of(block));
+            let (stored, checksum) = self.stored(block);
+            let records = self.records_of(block);
             put([stored.len() as u64, checksum.into(), records.len() as u64]);
             for record in records {
-                let (key, bytes) = (self.key(record), self.values(record..record + 1).len());
+                let key = self.key(record);
+                let bytes = self.values(record..record + 1).len();
                 let step = (key.main - self.main_before(record)).cast_unsigned();
                 put([step, key.sub_and_tombstone.into(), bytes as u64]);
             }

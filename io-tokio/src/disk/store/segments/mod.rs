@@ -119,7 +119,8 @@ impl Segment {
         is_upcoming: &mut IsUpcoming<'_>,
     ) {
         let block = self.index.block_of(record);
-        let (records, own) = (self.index.records_of(block), self.place(block, record).len());
+        let records = self.index.records_of(block);
+        let own = self.place(block, record).len();
         let room = cache.prefetched_max(own.max(values.len() / records.len()));
         for other in records.filter(|other| *other != record && self.is_live(*other)) {
             self.index.key(other).with_bytes(|key| {
@@ -165,7 +166,9 @@ impl Segment {
         &self,
         records: Range<usize>,
     ) -> impl Iterator<Item = Result<(PackedKey, Bytes), StorageFault>> {
-        let (mut block, mut values, mut end) = (0, Bytes::new(), 0);
+        let mut block = 0;
+        let mut values = Bytes::new();
+        let mut end = 0;
         records.filter(|record| self.is_live(*record)).map(move |record| {
             if record >= end {
                 block = self.index.block_of(record);

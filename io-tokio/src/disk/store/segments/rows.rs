@@ -98,7 +98,8 @@ impl Segments {
         let mut segment = Segment::new(file, index);
         if let Some(shorter) = self.take(&segment.first_key()) {
             assert_eq!(shorter.file.number, segment.file.number, "segments do not overlap");
-            (segment.removed, segment.garbage) = (shorter.removed.clone(), shorter.garbage);
+            segment.removed = shorter.removed.clone();
+            segment.garbage = shorter.garbage;
         }
         self.insert(segment);
     }

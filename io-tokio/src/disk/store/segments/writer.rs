@@ -55,7 +55,8 @@ struct OpenSegment {
 
 impl SegmentWriter {
     pub(in crate::disk) fn new(folder: &Arc<SegmentFolder>) -> Self {
-        let (folder, compression) = (Arc::clone(folder), Compression::default());
+        let folder = Arc::clone(folder);
+        let compression = Compression::default();
         Self { folder, open: None, appended: Vec::new(), compression }
     }
 
@@ -102,7 +103,8 @@ impl SegmentWriter {
         written.map_err(|e| fault("cannot write to", &open.file.path(), &e))?;
         open.sync().map_err(|e| fault("cannot sync", &open.file.path(), &e))?;
         let first_block = std::mem::replace(&mut open.blocks_told, open.index.block_count());
-        let (file, index) = (Arc::clone(&open.file), open.index.clone());
+        let file = Arc::clone(&open.file);
+        let index = open.index.clone();
         self.appended.push(Appended { file, index, first_block });
         Ok(())
     }
@@ -135,14 +137,16 @@ impl OpenSegment {
     }
 
     fn note_plain_blocks(&mut self) {
-        let (mut rest, records) = (&self.values[..], self.index.unwritten());
+        let mut rest = &self.values[..];
+        let records = self.index.unwritten();
         let mut first = records.start;
         for end in records.start + 1..=records.end {
             let bytes_until = |end| self.index.values(first..end).len();
             if end == records.end || bytes_until(end + 1) > PLAIN_BLOCK_BYTES_MAX {
                 let (block, others) = rest.split_at(bytes_until(end));
                 self.index.push_block(end, block.len(), checksum(block));
-                (rest, first) = (others, end);
+                rest = others;
+                first = end;
             }
         }
     }

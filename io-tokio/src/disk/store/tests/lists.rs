@@ -23,8 +23,10 @@ fn fill(folder: &Path) {
     let mut numbers = Vec::from_iter(0..2 * KEYS);
     numbers.sort_by_key(|number| (number / KEYS, sample(1, 1, 1, *number)));
     let writes = numbers.into_iter().zip(2_u64..).map(|(number, revision)| {
-        let (key_name, value) = (name(number % KEYS), format!("{number:0300}").into());
-        let (mod_revision, version) = (revision.cast_signed(), 1 + (number / KEYS).cast_signed());
+        let key_name = name(number % KEYS);
+        let value = format!("{number:0300}").into();
+        let mod_revision = revision.cast_signed();
+        let version = 1 + (number / KEYS).cast_signed();
         let kv =
             KeyValue { key: key_name, value, create_revision: 2, mod_revision, version, lease: 0 };
         put(Table::Key, &key(revision), &record::encode_put(kv).0)

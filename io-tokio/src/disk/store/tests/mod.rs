@@ -28,7 +28,8 @@ pub(super) fn older_store(folder: &Path) -> Store {
 }
 
 fn put(table: Table, key: &[u8], value: &[u8]) -> Write {
-    let (key, value) = (Bytes::copy_from_slice(key), Some(Bytes::copy_from_slice(value)));
+    let key = Bytes::copy_from_slice(key);
+    let value = Some(Bytes::copy_from_slice(value));
     Write { table, key, value }
 }
 
@@ -201,7 +202,8 @@ fn journal_is_removed_although_its_last_write_to_a_table_was_merged_away() {
     }
     // The first flush begins the next journal.
     for _ in 0..2 {
-        let (generation, work) = (Arc::clone(&generation), Work::RequestedDefragmentation);
+        let generation = Arc::clone(&generation);
+        let work = Work::RequestedDefragmentation;
         Defragmentation { generation, work, uses_segments: true, in_use: 0, sealed_until: None }
             .run(CompactionPriority::AtOnce)
             .unwrap();
@@ -288,7 +290,8 @@ fn store_workers_run_at_low_priority() {
     while workers().len() < 2 && std::time::Instant::now() < due {
         std::thread::yield_now();
     }
-    let (workers, own) = (workers(), niceness(std::path::Path::new("/proc/thread-self")).unwrap());
+    let workers = workers();
+    let own = niceness(std::path::Path::new("/proc/thread-self")).unwrap();
     assert!(workers.len() >= 2, "{workers:?}");
     assert!(workers.iter().all(|&worker| worker == (own + 5).min(19)), "{workers:?}, {own}");
 }

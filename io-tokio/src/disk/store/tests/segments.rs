@@ -38,7 +38,8 @@ fn assert_same(snapshot: &dyn StateRead, model: &Model, random: &mut impl FnMut(
             .map(|(key, value)| (&key[..], value))
             .eq(model.iter().map(|(k, v)| (&k[..], v)))
     );
-    let (from, until) = (key(random(300)), key(300 + random(300)));
+    let from = key(random(300));
+    let until = key(300 + random(300));
     let part = rows(snapshot, Table::Key, &from, &until).into_iter().map(|row| row.0);
     assert!(part.eq(model.range(from..until).map(|row| row.0.to_vec())));
     for key in (0..20).map(|_| key(random(600))) {
@@ -60,8 +61,11 @@ fn store_and_its_snapshots_agree_with_a_model() {
         };
         let root = memory_dir();
         let mut store = older_store(root.path());
-        let (mut model, mut durable) = (Model::new(), Model::new());
-        let (mut next, mut held, mut runs) = (1, Vec::new(), Vec::new());
+        let mut model = Model::new();
+        let mut durable = Model::new();
+        let mut next = 1;
+        let mut held = Vec::new();
+        let mut runs = Vec::new();
         for step in 0..120 {
             let mut writes = Vec::from_iter((step >= seed * 5).then(|| layout(3)));
             for _ in 0..random(12) {
@@ -92,7 +96,8 @@ fn store_and_its_snapshots_agree_with_a_model() {
                     held.drain(..).for_each(|(it, was)| assert_same(&*it, &was, &mut random));
                     drop(store);
                     runs.drain(..).for_each(|run| run.join().unwrap().unwrap());
-                    (store, model) = (Store::open(root.path()).unwrap(), durable.clone());
+                    store = Store::open(root.path()).unwrap();
+                    model = durable.clone();
                 }
                 _ => {}
             }
@@ -215,7 +220,8 @@ fn error_of_the_system_is_no_damage() {
     let root = memory_dir();
     let mut store = Store::open(root.path()).unwrap();
     commit(&mut store, [record(1, b"sound")]);
-    let (file, snapshot) = (files(&store).pop_first().unwrap(), store.snapshot());
+    let file = files(&store).pop_first().unwrap();
+    let snapshot = store.snapshot();
     let fault = while_unopenable(&file, || snapshot.get(Table::Key, &key(1))).unwrap_err();
     assert!(!fault.is_damage && !fault.what.contains("damage"), "{fault:?}");
     assert_eq!(store.damage(), None);

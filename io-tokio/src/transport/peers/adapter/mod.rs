@@ -264,10 +264,12 @@ fn with_hints(mut raft: Box<raftpb::Message>, hints: Hints) -> Message {
         }
         MessageType::MsgHeartbeat => {
             raft.request_snapshot = hints.leader_clock;
-            (raft.reject_hint, raft.commit_term) = (hints.shared_index, hints.commit_term);
+            raft.reject_hint = hints.shared_index;
+            raft.commit_term = hints.commit_term;
         }
         MessageType::MsgReadIndexResp => {
-            (raft.log_term, raft.reject_hint) = (hints.disputed_term, hints.disputed_entry);
+            raft.log_term = hints.disputed_term;
+            raft.reject_hint = hints.disputed_entry;
         }
         MessageType::MsgAppResp if hints.is_unwatched => {
             raft.context = Bytes::from_static(UNWATCHED);

@@ -114,7 +114,8 @@ impl Peers {
 impl PeerContext {
     async fn compare_now(&self, core: &CoreHandle) -> Comparison {
         let Ok(view) = core.view().await else { return Comparison::Unknown };
-        let (revision, facts) = (view.kv().revision().get(), view.facts().clone());
+        let revision = view.kv().revision().get();
+        let facts = view.facts().clone();
         let Ok((own, _)) = own_hash(view, revision).await else { return Comparison::Unknown };
         sleep(CATCH_UP).await;
         let voters: Vec<_> = facts.voters().collect();

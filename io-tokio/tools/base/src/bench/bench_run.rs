@@ -190,7 +190,8 @@ mod tests {
 
     #[tokio::test(flavor = "current_thread")]
     async fn operations_outside_the_measured_time_do_not_count() {
-        let (warm, lasts) = (Duration::from_secs(5), Duration::from_secs(1));
+        let warm = Duration::from_secs(5);
+        let lasts = Duration::from_secs(1);
         let bench_run =
             BenchRun::new(RunLimits { warm, lasts: Some(lasts), ..RunLimits::default() });
         bench_run.meet(Rendezvous::Ready, 1).await;

@@ -77,14 +77,16 @@ pub fn drive<W: Work>(
     bench_run: &Arc<BenchRun>,
     make: impl Fn(&Connection, u64) -> W + Send + Sync + 'static,
 ) -> Outcome<Vec<Stats>> {
-    let (threads, make) = (load.busy_threads(), Arc::new(make));
+    let threads = load.busy_threads();
+    let make = Arc::new(make);
     let seen = on_threads(threads, bench_run, async |thread| {
         let all_stats = Rc::new(RefCell::new(vec![Stats::default(); load.tracks]));
         let mut clients = JoinSet::new();
         for number in (thread..load.connections).step_by(threads) {
             let shared = Rc::new(SharedConnection::open(target, number).await?);
             for client in (number..load.clients).step_by(load.connections) {
-                let (bench_run, all_stats) = (bench_run.clone(), all_stats.clone());
+                let bench_run = bench_run.clone();
+                let all_stats = all_stats.clone();
                 let begin =
                     Begin { shared: shared.clone(), make: make.clone(), client: client as u64 };
                 let clients_all = load.clients;

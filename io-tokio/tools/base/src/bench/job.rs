@@ -71,7 +71,8 @@ impl Plan {
             Command::WatchGet(args) => {
                 check_some("watchers", args.watchers)?;
                 check_some("streams", args.streams)?;
-                let (watches, streams) = (args.watchers as usize, args.streams as usize);
+                let watches = args.watchers as usize;
+                let streams = args.streams as usize;
                 let job = Job::Unsynced(Unsynced { watches, streams, events: args.events });
                 (job, &["get"], (0, 0))
             }
@@ -147,7 +148,8 @@ impl Plan {
             // Connections without a client would be idle.
             _ => size.conns.min(size.clients),
         };
-        let (clients, connections) = (size.clients as usize, connections as usize);
+        let clients = size.clients as usize;
+        let connections = connections as usize;
         Ok(Load { clients, connections, threads, tracks: self.tracks.len() })
     }
 }
@@ -177,7 +179,8 @@ fn keys(key_size: u64, count: u64, is_sequential: bool) -> Result<Keys, Failure>
 }
 
 fn put(args: &Put) -> Result<Job, Failure> {
-    let (keys, put_of) = (args.pairs.keys()?, args.pairs.puts());
+    let keys = args.pairs.keys()?;
+    let put_of = args.pairs.puts();
     Ok(Job::Ask(Arc::new(move |turn| (0, Op::Put(put_of(keys.at(turn), turn))))))
 }
 
@@ -215,7 +218,9 @@ fn txn_put(args: &TxnPut) -> Result<Job, Failure> {
         ));
     }
     // As in etcd's tool, each put of a transaction has another key.
-    let (keys, put_of, ops) = (args.pairs.keys()?, args.pairs.puts(), args.txn_ops);
+    let keys = args.pairs.keys()?;
+    let put_of = args.pairs.puts();
+    let ops = args.txn_ops;
     Ok(Job::Ask(Arc::new(move |turn| {
         let key = |op| keys.name((turn * ops + op) % keys.count());
         let put = |op| Request::RequestPut(put_of(key(op), turn * ops + op));
@@ -245,7 +250,8 @@ fn txn_mixed(args: &TxnMixed) -> Result<Job, Failure> {
         "" => Bytes::from_static(EDGE),
         end => Bytes::copy_from_slice(end.as_bytes()),
     };
-    let (key, limit) = (Bytes::from_static(EDGE), args.limit);
+    let key = Bytes::from_static(EDGE);
+    let limit = args.limit;
     let serializable = is_serializable(&args.mixed.consistency)?;
     let range = RangeRequest { key, range_end, limit, serializable, ..RangeRequest::default() };
     let once = |request| Op::Txn(all_of(std::iter::once(request)));
@@ -259,7 +265,9 @@ fn mix(
     read: impl Fn(u64) -> Op + Send + Sync + 'static,
     write: impl Fn(PutRequest) -> Op + Send + Sync + 'static,
 ) -> Result<Job, Failure> {
-    let (keys, put_of, ratio) = (args.pairs.keys()?, args.pairs.puts(), args.rw_ratio);
+    let keys = args.pairs.keys()?;
+    let put_of = args.pairs.puts();
+    let ratio = args.rw_ratio;
     Ok(Job::Ask(Arc::new(move |turn| match is_read(turn, ratio) {
         true => (0, read(turn)),
         false => (1, write(put_of(keys.at(turn), turn))),

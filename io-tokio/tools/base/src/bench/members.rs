@@ -23,7 +23,8 @@ pub fn member_flags(
     peers: &[SocketAddr],
     dir: &Path,
 ) -> Vec<String> {
-    let (client, peer) = (clients[number], peers[number]);
+    let client = clients[number];
+    let peer = peers[number];
     let everyone = peers.iter().enumerate().map(|(n, peer)| format!("m{n}=http://{peer}"));
     vec![
         format!("--name=m{number}"),
@@ -48,7 +49,8 @@ pub fn write_certificates(dir: &Path) -> Outcome<Secure> {
         let mut authority = CertificateParams::default();
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
-        let (mut own, key) = (CertificateParams::new(["127.0.0.1".into()])?, KeyPair::generate()?);
+        let mut own = CertificateParams::new(["127.0.0.1".into()])?;
+        let key = KeyPair::generate()?;
         own.distinguished_name.push(DnType::CommonName, "bench");
         Ok([authority.pem(), own.signed_by(&key, &authority)?.pem(), key.serialize_pem()])
     };

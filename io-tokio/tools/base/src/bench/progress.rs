@@ -18,7 +18,8 @@ pub(super) async fn show(bench_run: &BenchRun) {
     let mut last = (Instant::now(), 0);
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let (now, taken) = (Instant::now(), bench_run.taken());
+        let now = Instant::now();
+        let taken = bench_run.taken();
         let rate = (taken - last.1) as f64 / (now - last.0).as_secs_f64();
         last = (now, taken);
         write(&format!("{CLEAR}{}", line(bench_run, taken, rate)));

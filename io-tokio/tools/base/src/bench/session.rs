@@ -101,7 +101,8 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
     };
     let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
     named_cluster::check(matches, &args, has_terminal.then_some(ask))?;
-    let (json, svg) = (create(&args.output.json)?, create(&args.output.svg)?);
+    let json = create(&args.output.json)?;
+    let svg = create(&args.output.svg)?;
     let runtime = command_line::runtime()?;
     let opening = Target::open(&args.reach, args.size.target_leader);
     let target = Arc::new(runtime.block_on(opening)?);
@@ -133,8 +134,10 @@ async fn attend(
     let mut ended = signals::ended()?;
     let mut is_interrupted = false;
     let (done, mut finished) = tokio::sync::oneshot::channel();
-    let (job, running) = (plan.job.clone(), bench_run.clone());
-    let (target, load) = (target.clone(), *load);
+    let job = plan.job.clone();
+    let running = bench_run.clone();
+    let target = target.clone();
+    let load = *load;
     std::thread::spawn(move || {
         let seen = job.run(&target, &load, &running);
         // Cannot fail: the receiver waits for this result.

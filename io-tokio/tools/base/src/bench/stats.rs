@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn merged_stats_hold_every_operation() {
-        let (mut one, mut other) = (Stats::default(), Stats::default());
+        let mut one = Stats::default();
+        let mut other = Stats::default();
         for micros in 1..=98 {
             one.succeed(Duration::from_micros(micros), Duration::ZERO);
         }

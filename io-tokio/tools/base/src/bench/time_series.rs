@@ -118,8 +118,10 @@ mod tests {
 
     #[test]
     fn sums_do_not_depend_on_the_order() {
-        let (short, long) = (noted(&[0, 5, 7]), noted(&[4, 8_000]));
-        let (mut one, mut other) = (short.clone(), long.clone());
+        let short = noted(&[0, 5, 7]);
+        let long = noted(&[4, 8_000]);
+        let mut one = short.clone();
+        let mut other = long.clone();
         one.add(long);
         other.add(short);
         assert_eq!(one, other);

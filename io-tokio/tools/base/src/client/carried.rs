@@ -132,7 +132,8 @@ mod tests {
 
     #[test]
     fn member_hears_of_a_connection_only_while_it_is_open() {
-        let (word, (_sender, trouble)) = (SharedWord::default(), watch::channel(None));
+        let word = SharedWord::default();
+        let (_sender, trouble) = watch::channel(None);
         let carried = Carrier { word: word.clone(), trouble }.carry(Some(7));
         assert_eq!(word.question().ports(), [7]);
         drop(carried);

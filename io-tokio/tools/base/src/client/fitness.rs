@@ -114,7 +114,8 @@ mod tests {
     /// each endpoint is abandoned.
     fn run(reports: [&str; 2]) -> [Option<usize>; 2] {
         use Condition::{Fit, Learner, Running, Silent, Unfit};
-        let (mut all, mut abandoned) = ([EndpointFitness::default(); 2], [None; 2]);
+        let mut all = [EndpointFitness::default(); 2];
+        let mut abandoned = [None; 2];
         for tick in 0..reports[0].len() {
             for (fitness, letters) in all.iter_mut().zip(reports) {
                 let index = "FLRSU".find(&letters[tick..=tick]);

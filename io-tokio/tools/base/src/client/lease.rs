@@ -79,7 +79,8 @@ impl<'a> Keeper<'a> {
                 answer => break (answer?, sent),
             }
         };
-        (self.ttl, self.renewed) = (seconds(answer.ttl), sent);
+        self.ttl = seconds(answer.ttl);
+        self.renewed = sent;
         Ok((answer.ttl > 0).then_some(answer))
     }
 

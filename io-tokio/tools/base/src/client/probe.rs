@@ -90,7 +90,8 @@ pub(crate) struct Probe {
 
 impl Probe {
     pub(crate) fn start(url: Url, settings: Settings) -> Self {
-        let ((sender, reports), word) = (watch::channel(Report::default()), SharedWord::default());
+        let (sender, reports) = watch::channel(Report::default());
+        let word = SharedWord::default();
         let prober =
             Prober { url, settings: settings.clone(), reports: sender, word: word.clone() };
         Self {
@@ -123,7 +124,8 @@ impl Probe {
     }
 
     fn present_trouble(&self) -> Option<Trouble> {
-        let (tick, told) = (self.settings.tick, self.report.told.clone());
+        let tick = self.settings.tick;
+        let told = self.report.told.clone();
         let duration = self.fitness.abandoned_ticks()? * tick;
         match self.fitness.condition() {
             // The member may have fallen silent up to two ticks before the probes count it.
@@ -166,12 +168,14 @@ impl Prober {
 
     async fn probe(&self) {
         sleep(self.settings.delay).await;
-        let (mut dial_at, mut pause) = (Instant::now(), REFUSAL_PAUSE_MIN);
+        let mut dial_at = Instant::now();
+        let mut pause = REFUSAL_PAUSE_MIN;
         let mut refusal = String::new();
         loop {
             if let Err(error) = self.check_process().await {
                 self.report_error(Condition::Silent, error.to_string());
-                (dial_at, pause) = (Instant::now(), REFUSAL_PAUSE_MIN);
+                dial_at = Instant::now();
+                pause = REFUSAL_PAUSE_MIN;
                 sleep(UNREACHABLE_PAUSE).await;
                 continue;
             }
@@ -181,7 +185,8 @@ impl Prober {
                 match self.settings.dialer.channel(&self.url.to_string()).await {
                     Ok(channel) => self.follow_health(channel).await,
                     Err(error) => {
-                        (refusal, dial_at) = (error.to_string(), Instant::now() + pause);
+                        refusal = error.to_string();
+                        dial_at = Instant::now() + pause;
                         pause = (pause * 4).min(self.settings.refusal_pause_max);
                         continue;
                     }

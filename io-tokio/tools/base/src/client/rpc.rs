@@ -110,7 +110,8 @@ async fn attempt(
     path: &'static str,
     request: Bytes,
 ) -> Result<Response<Bytes>, Status> {
-    let (mut stub, request) = (connection.untyped_stub(), Request::new(request));
+    let mut stub = connection.untyped_stub();
+    let request = Request::new(request);
     let is_ready = stub.ready().await;
     is_ready.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
     if path != LeaseKeepAliveRequest::PATH {

@@ -131,7 +131,8 @@ impl Session {
 
     /// A client of these servers that connects and logs in later.
     pub async fn unconnected(&self) -> Result<Client, Failure> {
-        let (endpoints, reach) = (self.endpoints().await?, &self.globals.reach);
+        let endpoints = self.endpoints().await?;
+        let reach = &self.globals.reach;
         self.check()?;
         Ok(Client::new(reach.connector()?, &endpoints, reach.identity()?, reach.limits())?)
     }

@@ -122,7 +122,8 @@ impl<'a> Follower<'a> {
                     self.may_log_in = true;
                 }
             }
-            (self.connection, self.answers) = (None, None);
+            self.connection = None;
+            self.answers = None;
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }

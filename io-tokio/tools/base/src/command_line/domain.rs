@@ -40,7 +40,8 @@ impl Domain {
         let trusted_ca = is_named.then_some(trusted_ca);
         let keyring = Keyring::open("members", Security { trusted_ca, ..Security::default() })?;
         let dialer = Dialer::new(Arc::new(keyring)).expecting(domain.clone());
-        let (mut good, mut reasons) = (Vec::new(), Vec::new());
+        let mut good = Vec::new();
+        let mut reasons = Vec::new();
         for target in found {
             match dialer.check(&target.url).await {
                 Ok(()) => good.push(target),

@@ -63,7 +63,8 @@ pub(crate) fn called() -> Called {
 /// Moves flags that a command does not know behind its subcommand: `gateway --endpoints=a start`
 /// becomes `gateway start --endpoints=a`. The first word is the tool's name.
 pub fn behind_commands(mut command: &Command, words: &[OsString]) -> Vec<OsString> {
-    let (mut before, mut behind) = (Vec::new(), Vec::new());
+    let mut before = Vec::new();
+    let mut behind = Vec::new();
     let mut rest = words.iter();
     before.extend(rest.next());
     while let Some(word) = rest.as_slice().first().filter(|_| command.has_subcommands()) {

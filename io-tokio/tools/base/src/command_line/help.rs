@@ -77,7 +77,8 @@ impl Manual<'_> {
 
     /// The usage part of a help text.
     pub fn usage(&self, path: &[&Command]) -> String {
-        let (command, name) = (path[path.len() - 1], shown(path));
+        let command = path[path.len() - 1];
+        let name = shown(path);
         let mut text = "Usage:".to_owned();
         if command.has_subcommands() {
             text += &format!("\n  {name} [command]");
@@ -314,7 +315,8 @@ fn meant<'a>(command: &'a Command, word: &str) -> Option<&'a Command> {
 fn lines(flags: Vec<&Arg>, helped: Option<&str>) -> String {
     let mut lines: Vec<(String, String, String)> = flags.into_iter().map(line).collect();
     if let Some(name) = helped {
-        let (flag, about) = ("  -h, --help".to_owned(), format!("help for {name}"));
+        let flag = "  -h, --help".to_owned();
+        let about = format!("help for {name}");
         lines.push(("help".to_owned(), flag, about));
     }
     lines.sort();

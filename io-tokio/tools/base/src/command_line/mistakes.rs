@@ -78,7 +78,8 @@ fn check(path: &[&Command], matches: &ArgMatches) -> Result<(), clap::Error> {
 }
 
 fn check_number(arg: &Arg, word: &str) -> Result<(), clap::Error> {
-    let (kind, flag) = (arg.get_value_parser().type_id(), arg.get_long().unwrap_or_default());
+    let kind = arg.get_value_parser().type_id();
+    let flag = arg.get_long().unwrap_or_default();
     let advice = match word {
         _ if kind != TypeId::of::<i64>() && kind != TypeId::of::<u64>() => return Ok(()),
         _ if is_misread_as_octal(word) => {

@@ -124,7 +124,8 @@ impl Tree {
         let folders = fs::read_dir("/proc").into_iter().flatten().flatten();
         let folders = folders.filter(|it| it.file_name().as_encoded_bytes()[0].is_ascii_digit());
         let mut others: Vec<_> = folders.filter_map(|it| Status::read(&it.path())).collect();
-        let (mut parents, mut all) = (vec![own.ids[0]], Vec::new());
+        let mut parents = vec![own.ids[0]];
+        let mut all = Vec::new();
         while let Some(parent) = parents.pop() {
             let children: Vec<_> = others.extract_if(.., |it| it.parent == parent).collect();
             for child in children {
@@ -147,7 +148,8 @@ impl Tree {
         matches: impl Fn(&Status) -> bool,
         is_last: impl Fn(&Status) -> bool,
     ) -> Vec<Pid> {
-        let (mut hidden, mut found) = (Vec::new(), Vec::new());
+        let mut hidden = Vec::new();
+        let mut found = Vec::new();
         for process in &self.all {
             let is_hidden = hidden.contains(&process.parent);
             hidden.extend((is_hidden || is_last(process)).then_some(process.ids[0]));

@@ -26,11 +26,13 @@ impl Progress {
 
     pub fn advance(&mut self, pieces: usize) {
         self.done = self.total.min(self.done + pieces);
-        let (Self { what, done, total, .. }, waited) = (&*self, self.shown_at.elapsed());
+        let Self { what, done, total, .. } = &*self;
+        let waited = self.shown_at.elapsed();
         if waited >= INTERVAL && std::io::stderr().is_terminal() {
             let bar = "█".repeat(done * BAR_WIDTH / total.max(&1));
             write(&format!("{CLEAR}{bar:░<BAR_WIDTH$} {done} of {total} {what}"));
-            (self.shown_at, self.is_on_terminal) = (Instant::now(), true);
+            self.shown_at = Instant::now();
+            self.is_on_terminal = true;
         } else if waited >= LOG_INTERVAL {
             write(&format!("{done} of {total} {what}\n"));
             self.shown_at = Instant::now();

@@ -125,7 +125,8 @@ async fn send_repeatedly(
     head.headers.remove(header::USER_AGENT);
     head.headers.remove(REPEATS);
     let request = || Request::from_parts(head.clone(), Body::new(Full::new(message.clone())));
-    let (count, refusal) = (client.endpoints().count(), Refusal::default());
+    let count = client.endpoints().count();
+    let refusal = Refusal::default();
     for _ in 0..count {
         let mut request = request();
         if count > 1 {

@@ -120,7 +120,8 @@ impl ReaderArgs {
     }
 
     fn policy(&self) -> Policy {
-        let (percent, count_min) = (self.preserve_percent, self.preserve_min);
+        let percent = self.preserve_percent;
+        let count_min = self.preserve_min;
         Policy { percent, count_min, duration: self.preserve_for }
     }
 }

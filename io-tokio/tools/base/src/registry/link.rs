@@ -61,7 +61,8 @@ impl Link {
     /// Logs an outage, and leaves the endpoint.
     pub(super) async fn fail(&self, error: &CallError) {
         if self.logged.get().is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-            let (datacenter, error) = (self.datacenter.as_deref(), self.client.reason(error));
+            let datacenter = self.datacenter.as_deref();
+            let error = self.client.reason(error);
             warn!(datacenter, error, "cannot use the cluster; trying again");
             self.logged.set(Some(Instant::now()));
         }

@@ -86,8 +86,10 @@ impl StateFile {
     fn begin(&mut self, shared: &Shared) {
         let registry = shared.read();
         if self.saving.is_none() && registry.version != self.version {
-            let (path, saved) = (self.path.clone(), registry.save());
-            (self.version, self.began) = (registry.version, Instant::now());
+            let path = self.path.clone();
+            let saved = registry.save();
+            self.version = registry.version;
+            self.began = Instant::now();
             self.saving = Some(spawn_blocking(move || write(&path, &saved)));
         }
     }
@@ -108,7 +110,8 @@ impl StateFile {
 /// The file of these endpoints, keys and `purpose`. Zones count, because a user may be able to read
 /// only those. A file under the name that earlier releases gave it is renamed.
 fn usual_path(flags: &ReaderArgs, reader: &Reader, purpose: &str) -> Option<PathBuf> {
-    let (folder, SourceArgs { source, zone }) = (folder()?, &flags.datacenters.sources);
+    let folder = folder()?;
+    let SourceArgs { source, zone } = &flags.datacenters.sources;
     let prefixes = source.iter().map(|it| &it.prefix[..]).collect::<Vec<_>>().join(",");
     let named = |endpoints: Vec<&str>, zones: &str| {
         let identity = format!("{}\n{prefixes}\n{purpose}{zones}", endpoints.join(","));

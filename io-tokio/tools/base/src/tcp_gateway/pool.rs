@@ -103,7 +103,8 @@ impl Pool {
     pub(super) fn candidates(&mut self) -> Vec<Candidate> {
         self.turn = self.turn.wrapping_add(1);
         let rank = |url: &Url| {
-            let (condition, priority) = (self.condition(url), self.roster.entries[url].priority);
+            let condition = self.condition(url);
+            let priority = self.roster.entries[url].priority;
             let revision = self.remotes[url].probe.report.told.revision;
             let revision = (condition == Condition::Unfit).then_some(revision);
             (Reverse((condition, revision)), priority, self.roster.is_detour(url))
@@ -156,7 +157,8 @@ fn pick(weights: &[u16], turn: usize) -> usize {
     if total == 0 || !weightless.is_empty() && rand::random_ratio(1, WEIGHTLESS_ONE_OF) {
         return weightless[turn % weightless.len()];
     }
-    let (drawn, mut sum) = (rand::random_range(0..total), 0);
+    let drawn = rand::random_range(0..total);
+    let mut sum = 0;
     let found = weights.iter().position(|weight| {
         sum += u32::from(*weight);
         drawn < sum

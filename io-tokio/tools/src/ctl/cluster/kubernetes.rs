@@ -43,7 +43,8 @@ pub(super) struct Pod {
 
 impl Pod {
     fn parse(name: String, object: &Value, newest_revision: &Value) -> Self {
-        let (metadata, status) = (&object["metadata"], &object["status"]);
+        let metadata = &object["metadata"];
+        let status = &object["status"];
         let is_terminating = !metadata["deletionTimestamp"].is_null();
         let health = if is_terminating {
             Health::Down

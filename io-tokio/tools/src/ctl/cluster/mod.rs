@@ -96,7 +96,8 @@ async fn resize(
     let client = session.client().await?;
     check_staying(&status(&client, session).await?, voters, staying)?;
     let mut last = client.send(session.within(), &request).await.map_err(explain)?;
-    let (deadline, mut shown) = (tokio::time::Instant::now() + wait, String::new());
+    let deadline = tokio::time::Instant::now() + wait;
+    let mut shown = String::new();
     while last.voters > voters {
         if last.voters_wanted != voters {
             return Err(Failure::new(format!("somebody has set {} voters", last.voters_wanted)));
@@ -181,7 +182,8 @@ fn as_text(status: &QuorateClusterStatus) -> String {
 }
 
 fn without_tls(member: &QuorateClusterMember) -> Option<String> {
-    let (name, urls) = (member.name.escape_debug(), member.urls_without_tls.join(" and "));
+    let name = member.name.escape_debug();
+    let urls = member.urls_without_tls.join(" and ");
     let urls = Some(urls.escape_debug().to_string()).filter(|urls| !urls.is_empty())?;
     Some(format!("Warning: {name} is open to the network without TLS at {urls}.\n"))
 }

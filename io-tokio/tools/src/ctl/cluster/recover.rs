@@ -51,7 +51,8 @@ pub(super) async fn run(
         return Err(Failure::usage("name one member, or none for that with the newest data"));
     }
     let client = session.unconnected().await?.quiet();
-    let (since, mut shown) = (Instant::now(), String::new());
+    let since = Instant::now();
+    let mut shown = String::new();
     loop {
         let views = Views::collect(&client, session).await;
         if let Some(status) = confirm_leader(&views, session).await {
@@ -207,7 +208,8 @@ async fn await_leader(
     wait: Duration,
     session: &Session,
 ) -> Result<QuorateClusterStatus, Failure> {
-    let (name, since) = (&member.status.leaderless_name, Instant::now());
+    let name = &member.status.leaderless_name;
+    let since = Instant::now();
     eprintln!("{name} starts again as the only voter.");
     while since.elapsed() < wait {
         sleep(ROUND_INTERVAL).await;

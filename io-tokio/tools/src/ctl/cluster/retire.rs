@@ -39,8 +39,10 @@ pub(super) async fn run(
         [name] if !name.is_empty() => name,
         _ => return Err(Failure::usage("retire needs one of the names in `cluster status`")),
     };
-    let (client, mut request) = (connect(session).await?, QuorateClusterRetirement::default());
-    (request.name, request.undo) = (name.clone(), args.undo);
+    let client = connect(session).await?;
+    let mut request = QuorateClusterRetirement::default();
+    request.name = name.clone();
+    request.undo = args.undo;
     if args.undo {
         let known = status(&client, session).await?;
         if !known.retired.contains(name) && member_called(&known, name).is_none() {
@@ -71,7 +73,8 @@ pub(super) async fn run(
 
 /// Connects to the other members, too, because the retired one stops answering.
 async fn connect(session: &Session) -> Result<Client, Failure> {
-    let (client, mut endpoints) = (session.client().await?, session.endpoints().await?);
+    let client = session.client().await?;
+    let mut endpoints = session.endpoints().await?;
     let listed = client.send(session.within(), &MemberListRequest::default()).await?;
     endpoints.extend(listed.members.into_iter().flat_map(|member| member.client_ur_ls));
     session.client_at(&endpoints).await

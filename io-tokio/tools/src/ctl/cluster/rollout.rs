@@ -33,7 +33,8 @@ pub(super) async fn run(args: Arguments) -> Result<(), Failure> {
         ))
     })?;
     let mut rollout = Rollout::default();
-    let (began, mut shown) = (Instant::now(), String::new());
+    let began = Instant::now();
+    let mut shown = String::new();
     loop {
         let state = match rollout.advance(&kubernetes, &args.stateful_set).await {
             Ok(None) => return print(b"No pod is outdated.\n"),

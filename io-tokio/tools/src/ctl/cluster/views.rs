@@ -50,7 +50,8 @@ pub(super) fn has_leader(status: &QuorateClusterStatus) -> bool {
 /// Returns the view of a machine with a leader, or else that of the one that knows most.
 pub(super) async fn best(session: &Session) -> Result<QuorateClusterStatus, Failure> {
     let client = session.unconnected().await?.quiet();
-    let (since, within) = (Instant::now(), session.globals.command_timeout);
+    let since = Instant::now();
+    let within = session.globals.command_timeout;
     loop {
         let views = Views::collect(&client, session).await;
         if let Some(View { status, .. }) = views.best()

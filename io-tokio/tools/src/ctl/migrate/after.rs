@@ -242,7 +242,8 @@ fn compare_place(member: &Seen, old: &OldMember) -> Result<(), String> {
         (&member.peer_urls, &old.peer_urls, "see `member update`"),
     ] {
         if parsed(&mut urls.iter()) != parsed(&mut before.iter()) {
-            let (urls, before) = (urls.join(", "), process::list(before));
+            let urls = urls.join(", ");
+            let before = process::list(before);
             return Err(format!("is known at {urls}, but etcd was at {before}: {remedy}"));
         }
     }
@@ -261,7 +262,8 @@ fn compare_limits(member: &Seen, old: &OldMember) -> Result<(), String> {
 fn compare_listeners(local: Option<&Local>, old: &OldMember) -> Result<bool, String> {
     let Some((local, before)) = local.zip(old.listeners.as_ref()) else { return Ok(false) };
     if local.listeners != *before {
-        let (now, before) = (process::list(&local.listeners), process::list(before));
+        let now = process::list(&local.listeners);
+        let before = process::list(before);
         return Err(format!("listens on {now}, but etcd did on {before}: give it etcd's settings"));
     }
     match needs_certificates(local).zip(old.needs_certificates) {

@@ -195,7 +195,8 @@ pub(super) fn check_shown(survey: &Survey, to: Program) -> Result<(), String> {
 fn check_successor(new: &Seen, old: &Seen) -> Result<(), String> {
     let has_plain_url = |member: &Seen| member.client_urls.iter().any(|it| it.starts_with("http:"));
     if has_plain_url(new) && !old.client_urls.is_empty() && !has_plain_url(old) {
-        let (new, old) = (&new.name, &old.name);
+        let new = &new.name;
+        let old = &old.name;
         return Err(format!(
             "{new} serves clients without TLS, and {old} does not; restart {new} with https URLs"
         ));
@@ -208,7 +209,8 @@ fn check_successor(new: &Seen, old: &Seen) -> Result<(), String> {
             _ => new.flags.number(flag) < old.flags.number(flag),
         };
         if is_wrong {
-            let (new, old) = (&new.name, &old.name);
+            let new = &new.name;
+            let old = &old.name;
             return Err(format!(
                 "--{flag} is {has} on {new} and {wanted} on {old}; restart {new} with the value of \
                  {old}"

@@ -223,7 +223,8 @@ mod tests {
 
     /// Follows the steps until there is none, as a cluster would.
     fn follow(members: &str, flags: &str) -> String {
-        let (mut members, mut all) = (members.to_owned(), Vec::new());
+        let mut members = members.to_owned();
+        let mut all = Vec::new();
         loop {
             let step = next_with(&cluster(&members), flags).expect("it is safe");
             let at = |id: u64| usize::try_from(id).expect("a small number");

@@ -51,7 +51,8 @@ impl Answer for Healths {
                 true => String::new(),
                 false => format!(",\"error\":{}", go_text(&health.error)),
             };
-            let (endpoint, took) = (go_text(&health.endpoint), go_text(&health.took));
+            let endpoint = go_text(&health.endpoint);
+            let took = go_text(&health.took);
             format!("{{\"endpoint\":{endpoint},\"health\":{is_well},\"took\":{took}{error}}}")
         };
         listed(self.0.iter().map(one))

@@ -49,7 +49,8 @@ impl Screen {
 
     pub(super) fn draw(&self, frame: &mut Frame<'_>) {
         let shown = table::table(&self.before, &self.now);
-        let (alarms, (title, heaviest)) = (table::alarms(&self.now), table::clients(&self.now));
+        let alarms = table::alarms(&self.now);
+        let (title, heaviest) = table::clients(&self.now);
         let height = |lines: usize| u16::try_from(lines).unwrap_or(u16::MAX);
         let [summary, banner, members, rest, footer] = Layout::vertical([
             Constraint::Length(2),

@@ -112,7 +112,8 @@ fn row(
         _ => "follower",
     };
     let rate = |names: &[&str]| {
-        let (now, then) = (page.as_ref()?, earlier?.page.as_ref()?);
+        let now = page.as_ref()?;
+        let then = earlier?.page.as_ref()?;
         let grown: f64 = names.iter().map(|name| now.sum(name) - then.sum(name)).sum();
         (seconds > 0.0).then(|| format!("{:.1}", grown.max(0.0) / seconds))
     };
@@ -135,12 +136,14 @@ fn row(
 
 /// The average duration of the log's fsyncs between two samples.
 fn sync(answer: &MemberStatus, earlier: Option<&MemberStatus>) -> Option<String> {
-    let (now, then) = (answer.page.as_ref()?, earlier?.page.as_ref()?);
+    let now = answer.page.as_ref()?;
+    let then = earlier?.page.as_ref()?;
     let grown = |suffix: &str| {
         let name = format!("{SYNC}_{suffix}");
         now.sum(&name) - then.sum(&name)
     };
-    let (seconds, count) = (grown("sum"), grown("count"));
+    let seconds = grown("sum");
+    let count = grown("count");
     let average = Duration::try_from_secs_f64(seconds / count).ok()?;
     // Microseconds are precise enough.
     let micros = Duration::from_micros(u64::try_from(average.as_micros()).ok()?);

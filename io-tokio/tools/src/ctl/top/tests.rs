@@ -104,8 +104,8 @@ fn screen_explains_each_alarm_once() {
         for member in &mut now.members[..2] {
             member.answer.as_mut().unwrap().status.errors = vec![error.to_owned()];
         }
-        let (screen, mut terminal) =
-            (Screen::new(now), Terminal::new(TestBackend::new(100, 12)).unwrap());
+        let screen = Screen::new(now);
+        let mut terminal = Terminal::new(TestBackend::new(100, 12)).unwrap();
         terminal.draw(|frame| screen.draw(frame)).unwrap();
         let text = terminal.backend().to_string();
         assert_eq!(alarm.lines().map(|line| text.matches(line).count()), [1, 1], "{text}");

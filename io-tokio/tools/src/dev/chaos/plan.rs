@@ -23,7 +23,9 @@ pub(super) fn compare(first: &Passages, second: &Passages) -> (Passages, Vec<Pla
 /// Each fault at the first passage of each place, then at the last one. After those, each watch
 /// breaks at its last event, and again while it catches up.
 pub(super) fn list_singles(passages: &Passages) -> Vec<Vec<Fault>> {
-    let (mut first, mut last, mut twice) = (Vec::new(), Vec::new(), Vec::new());
+    let mut first = Vec::new();
+    let mut last = Vec::new();
+    let mut twice = Vec::new();
     for (place, &count) in passages {
         let fault = |kind, passage| Fault { kind, place: place.clone(), passage };
         for &kind in place.step.kinds() {
@@ -44,7 +46,8 @@ pub(super) fn draw(passages: &Passages, seed: u64) -> Vec<Fault> {
     let mut faults: Vec<Fault> = Vec::new();
     for _ in 0..rng.random_range(2..=3) {
         let (place, &count) = places[rng.random_range(0..places.len())];
-        let (mut place, mut passage) = (place.clone(), rng.random_range(1..=count));
+        let mut place = place.clone();
+        let mut passage = rng.random_range(1..=count);
         // A client that is catching up is at its most fragile.
         if let Some(before) = faults.last().filter(|it| it.place.step == Step::Event)
             && rng.random_ratio(1, 3)

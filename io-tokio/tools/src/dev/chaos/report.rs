@@ -85,7 +85,9 @@ impl Finding {
     /// Reports a replay, whose output the user has seen.
     pub(super) fn replayed(failed: &Outcome) -> Self {
         let faults = &failed.observed.faults;
-        let (names, details, advice) = (describe(faults), explain(failed, false), advise(faults));
+        let names = describe(faults);
+        let details = explain(failed, false);
+        let advice = advise(faults);
         Self::new(failed, format!("The replay fails:  {names}\n{details}{advice}"))
     }
 
@@ -332,7 +334,8 @@ impl Summary {
         let mut cases = case("chaos", "search", &ended);
         for finding in &self.findings {
             let class = if finding.follows_error { "chaos.after-error" } else { "chaos" };
-            let (end, text) = (describe_end(finding.end), escape(&finding.text));
+            let end = describe_end(finding.end);
+            let text = escape(&finding.text);
             let failure = format!("<failure message=\"{end}\">{text}</failure>");
             cases += &case(class, &describe(&finding.faults), &failure);
         }
@@ -343,7 +346,8 @@ impl Summary {
         for note in &untried {
             cases += &case("chaos.not-tried", note, "<skipped/>");
         }
-        let (failures, skipped) = (self.findings.len(), untried.len());
+        let failures = self.findings.len();
+        let skipped = untried.len();
         let errors = self.unconfirmed.len() + usize::from(!ended.is_empty());
         format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n\

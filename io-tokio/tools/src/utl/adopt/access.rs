@@ -22,7 +22,8 @@ impl Access {
     pub(super) fn of(etcd_dir: &Path, data_dir: Option<&Path>) -> Result<Self, Failure> {
         let metadata = |path: &Path| fs::metadata(path).map_err(|e| fault("cannot read", path, &e));
         let member = etcd_dir.join("member");
-        let (folder, file) = (metadata(&member)?, metadata(&member.join("snap").join("db"))?);
+        let folder = metadata(&member)?;
+        let file = metadata(&member.join("snap").join("db"))?;
         let owner = match data_dir.filter(|it| it.exists()) {
             Some(data_dir) => metadata(data_dir)?,
             None => folder.clone(),

@@ -205,7 +205,8 @@ fn keep_etcd_out(member: &Path) -> Result<(), StorageFault> {
 }
 
 fn in_place(etcd_dir: &Path, found: InitialData, access: &Access) -> Result<(), Failure> {
-    let (member, kept) = (etcd_dir.join("member"), etcd_dir.join(KEPT));
+    let member = etcd_dir.join("member");
+    let kept = etcd_dir.join(KEPT);
     if kept.exists() {
         return Err(Failure::new(format!("{} exists; move it away first", kept.display())));
     }
@@ -250,7 +251,8 @@ fn is_interrupted(etcd_dir: &Path) -> bool {
 
 /// Empties the draft. It has etcd's data after an exchange, and otherwise the new data.
 fn finish(etcd_dir: &Path) -> Result<(), StorageFault> {
-    let (draft, member) = (etcd_dir.join(DRAFT), etcd_dir.join("member"));
+    let draft = etcd_dir.join(DRAFT);
+    let member = etcd_dir.join("member");
     let target = if member.exists() { etcd_dir.join(KEPT) } else { member };
     let moved = fs::rename(draft.join("member"), &target).and_then(|()| fs::remove_dir(&draft));
     moved.map_err(|e| fault("cannot create", &target, &e))?;

@@ -337,7 +337,8 @@ impl Cluster {
 
     /// The deviations of a member whose turn it is.
     fn member_deviations(&self, world: &World, member: u64) -> Vec<Action> {
-        let (summary, mut actions) = (self.member(world, member), self.takes(world, member, true));
+        let summary = self.member(world, member);
+        let mut actions = self.takes(world, member, true);
         actions
             .extend(self.ready(world, member).map(|source| Action::Take { source, drains: false }));
         actions.extend((summary.applied > summary.stored).then_some(Action::Sync(member)));
@@ -408,7 +409,8 @@ impl Cluster {
 
     /// Ends a process. Its messages still arrive, but a snapshot needs its sender to the end.
     fn crash(&mut self, world: &mut World, member: u64, written: usize) -> Result<(), Violation> {
-        (world.faults, world.has_crashed) = (world.faults + 1, true);
+        world.faults = world.faults + 1;
+        world.has_crashed = true;
         for source in sources(member) {
             world.pop(source, world.inputs(source).count(), false);
         }
@@ -439,7 +441,8 @@ impl Cluster {
 
     fn advance(&mut self, world: &mut World) -> Result<(), Violation> {
         let stage = SCRIPT[world.stage];
-        (world.stage, world.ticks) = (world.stage + 1, 0);
+        world.stage = world.stage + 1;
+        world.ticks = 0;
         match stage {
             Stage::Write | Stage::Change => {
                 let change = (stage == Stage::Change).then_some(world.setup().change);
@@ -487,7 +490,8 @@ impl Model for Cluster {
         if let Some(member) = world.undrained {
             return self.takes(world, member, false);
         }
-        let (next, mut actions) = (self.next_source(world), Vec::new());
+        let next = self.next_source(world);
+        let mut actions = Vec::new();
         for member in MEMBERS {
             let may_deviate = setup.deviating.is_none_or(|only| only == member);
             let has_turn = next.is_none_or(|source| source.member == member);
@@ -538,7 +542,8 @@ impl Model for Cluster {
                 }
             }
             Action::CutOff(member) => {
-                (world.faults, world.cut_off[slot(member)]) = (world.faults + 1, true);
+                world.faults = world.faults + 1;
+                world.cut_off[slot(member)] = true;
             }
             Action::Tick => {
                 let member = world.next_to_tick();

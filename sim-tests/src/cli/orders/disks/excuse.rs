@@ -45,7 +45,8 @@ pub(super) struct Forgotten {
 
 impl Forgotten {
     pub(super) fn new(lost: &LogContents, copy: Option<&LogContents>) -> Self {
-        let (hard_state, log_end) = (lost.hard_state, end_of(lost));
+        let hard_state = lost.hard_state;
+        let log_end = end_of(lost);
         let copy_end = copy.map(|log| end_of(log).1);
         Self { hard_state, log_end, copy_end, can_know: false, excuse: None }
     }
@@ -62,7 +63,8 @@ impl Forgotten {
 
     /// `candidate_end` is the end of the log of the member that would get the vote.
     pub(super) fn note_sent(&mut self, message: &Message, candidate_end: (u64, u64)) {
-        let (term, vote) = (self.hard_state.term.get(), self.hard_state.vote);
+        let term = self.hard_state.term.get();
+        let vote = self.hard_state.vote;
         let is_behind = message.term < term || candidate_end < self.log_end;
         let is_forbidden = match message.r#type() {
             MessageType::MsgVote => is_behind || message.term == term,

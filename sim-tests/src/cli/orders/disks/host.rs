@@ -69,10 +69,14 @@ fn founders() -> Vec<Peer> {
 impl Host {
     /// Starts a process, always with the flags of a founder.
     pub(super) fn start(&mut self, now: Time, number: u64) -> Result<(), Violation> {
-        (self.number, self.boots) = (number, self.boots + 1);
-        let (cluster, member, peers) = (CLUSTER, id_of(number), founders());
+        self.number = number;
+        self.boots = self.boots + 1;
+        let cluster = CLUSTER;
+        let member = id_of(number);
+        let peers = founders();
         self.greeted_by.clear();
-        let (stored, seed) = (self.directory.identity.clone(), number << 32 | self.boots);
+        let stored = self.directory.identity.clone();
+        let seed = number << 32 | self.boots;
         let lifecycle = self.lifecycle.insert(Lifecycle::new(Settings::default(), stored, seed));
         let is_first = self.directory.is_first_log;
         if self.directory.disk.log != LogContents::default() {
@@ -95,12 +99,16 @@ impl Host {
     fn open(&mut self, now: Time, decision: Decision) -> Result<(), Violation> {
         let Decision { cluster, member, peers, is_founder, has_served } = decision;
         let mut config = Config::shipped();
-        (config.member, config.cluster, config.has_served) = (member, cluster, has_served);
+        config.member = member;
+        config.cluster = cluster;
+        config.has_served = has_served;
         config.name = format!("m{}", self.number);
         config.client_urls = vec![format!("http://{}:2379", config.name)];
         config.bootstrap = if is_founder { peers.clone() } else { Vec::new() };
-        (config.heartbeat_interval, config.election_timeout) = (TICK, ELECTION_TIMEOUT);
-        (config.boot, config.stands_first) = (self.boots << 20, is_founder && self.number == 1);
+        config.heartbeat_interval = TICK;
+        config.election_timeout = ELECTION_TIMEOUT;
+        config.boot = self.boots << 20;
+        config.stands_first = is_founder && self.number == 1;
         self.directory.has_log = true;
         self.directory.is_first_log |= !has_served;
         let disk = &self.directory.disk;
@@ -153,7 +161,8 @@ impl Host {
     /// The input of a peer to which this member connects, if it is open.
     pub(super) fn greeting(&self) -> Option<Input> {
         let history = self.shell.as_ref().and(self.lifecycle.as_ref())?.history();
-        let (from, peer_urls) = (id_of(self.number), vec![url(self.number)]);
+        let from = id_of(self.number);
+        let peer_urls = vec![url(self.number)];
         let greeting = Greeting { cluster: CLUSTER, from, peer_urls, history };
         Some(Input::Greeted { greeting, identity: self.identity() })
     }

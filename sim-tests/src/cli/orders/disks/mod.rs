@@ -67,7 +67,8 @@ enum Partition {
 
 /// Tries every loss, or stops at the first failure.
 pub(super) fn search(all_copies: bool) -> (Counts, Option<Failure>) {
-    let (mut counts, progress) = (Counts::default(), EachMinute::start());
+    let mut counts = Counts::default();
+    let progress = EachMinute::start();
     let searched = BROKEN_LINKS.into_iter().try_for_each(|broken| {
         let unharmed = try_run(broken, None, &mut counts)?;
         for loss in list_losses(&unharmed, all_copies) {

@@ -306,7 +306,8 @@ impl World {
             self.send(peer, member, Content::Answer(answer.into()));
         }
         effects.packets.into_iter().for_each(|packet| self.send_packet(member, packet));
-        let (host, copies) = (&self.hosts[slot(member)], &mut self.copies[slot(member)]);
+        let host = &self.hosts[slot(member)];
+        let copies = &mut self.copies[slot(member)];
         let Some(facts) = host.facts() else { return Ok(()) };
         if copies.last().is_none_or(|last| promises(last) != promises(&host.directory)) {
             copies.push(host.directory.clone());

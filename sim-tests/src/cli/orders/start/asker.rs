@@ -82,7 +82,8 @@ fn history_at((first_revision, first_entry): (u64, u64), phase: Phase) -> Histor
 
 impl PeerView {
     fn greeting(self) -> Greeting {
-        let (cluster, from) = (ClusterId(self.cluster), MemberId(self.id));
+        let cluster = ClusterId(self.cluster);
+        let from = MemberId(self.id);
         let history = history_at(self.history, self.phase);
         Greeting { cluster, from, peer_urls: vec![url(self.id)], history }
     }
@@ -174,10 +175,12 @@ impl Asker {
     }
 
     fn begin(&mut self, disk: Disk) {
-        let (cluster, member) = (ClusterId(OWN_CLUSTER), MemberId(1));
+        let cluster = ClusterId(OWN_CLUSTER);
+        let member = MemberId(1);
         let (history, initial_index, applied) = match disk {
             Disk::Empty { listed, is_new } => {
-                let (peers, election_timeout) = (peers(listed), Duration::from_secs(1));
+                let peers = peers(listed);
+                let election_timeout = Duration::from_secs(1);
                 let flags = Flags { cluster, member, peers, is_new, election_timeout };
                 self.start = Some(Start::new(flags, None, self.now));
                 return;
@@ -189,7 +192,8 @@ impl Asker {
         let opened = Opened { cluster, member, peers, may_be_first: false, initial_index, history };
         let listed = |id| pb::Member { id, peer_ur_ls: vec![url(id)], ..pb::Member::default() };
         let mut facts = Facts::default();
-        (facts.applied, facts.history) = (LogIndex(applied), history);
+        facts.applied = LogIndex(applied);
+        facts.history = history;
         facts.members = (1..=3).map(listed).collect();
         self.check.insert(HistoryCheck::new(opened, self.now)).observe(Arc::new(facts));
     }

@@ -182,17 +182,20 @@ impl Starts {
             }
             Action::Greet(peer) => {
                 let view = world.view(peer);
-                (world.peers[peer].has_greeted, world.calm_rounds) = (true, 0);
+                world.peers[peer].has_greeted = true;
+                world.calm_rounds = 0;
                 world.peers[peer].has_shown_data |= view.phase >= Phase::Begun;
                 Some(Step::Greeted(view))
             }
             Action::Answer { peer, is_missing, is_late } => {
                 let mut view = world.view(peer);
                 if is_missing {
-                    (view.phase, world.calm_rounds) = (Phase::Down, 0);
+                    view.phase = Phase::Down;
+                    world.calm_rounds = 0;
                 }
                 let state = &mut world.peers[peer];
-                (state.is_asked, state.answers_with_data) = (false, view.phase >= Phase::Begun);
+                state.is_asked = false;
+                state.answers_with_data = view.phase >= Phase::Begun;
                 state.has_shown_data |= state.answers_with_data;
                 Some(Step::Answered { peer: view, is_late })
             }
@@ -248,7 +251,8 @@ impl Model for Starts {
             let effects = self.memo.run(&mut world.member, step)?;
             effects.iter().try_for_each(|effect| world.note(*effect))?;
         }
-        let (case, admits) = (world.case(), self.memo.summary(world.member).admits);
+        let case = world.case();
+        let admits = self.memo.summary(world.member).admits;
         for peer in (0..2).filter(|peer| case.differs[*peer] && admits.is_some_and(|it| it[*peer]))
         {
             require(case.disk != Disk::Restored && !world.peers[peer].has_shown_data, || {
@@ -259,7 +263,8 @@ impl Model for Starts {
     }
 
     fn finish(&self, world: &World) -> Result<bool, Violation> {
-        let (case, summary) = (world.case(), self.memo.summary(world.member));
+        let case = world.case();
+        let summary = self.memo.summary(world.member);
         let phases = [0, 1].map(|peer| world.view(peer).phase);
         let is_other = [0, 1].map(|peer| case.differs[peer] && phases[peer] == Phase::Served);
         let must_stop = match case.disk {

@@ -260,7 +260,8 @@ impl Run {
     }
 
     async fn compare_all_hashes(&mut self) -> Outcome<()> {
-        let (compacted, now) = (self.known.compacted, self.known.revision);
+        let compacted = self.known.compacted;
+        let now = self.known.revision;
         for revision in [0, now, now - 1, compacted, compacted + 1, compacted - 1, now / 2] {
             let call = Call::new(Method::HashKv, &pb::HashKvRequest { revision });
             self.ask(&call).await.map_err(|what| format!("{call:?}\n{what}"))?;

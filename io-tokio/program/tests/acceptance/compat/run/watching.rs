@@ -114,7 +114,8 @@ impl Run {
         };
         let have_all = self.wait(has_all).await;
         let [etcd, ours] = [0, 1].map(|n| self.sides[n].streams.received(stream));
-        let (etcd, ours) = ((etcd.answers, etcd.end), (ours.answers, ours.end));
+        let etcd = (etcd.answers, etcd.end);
+        let ours = (ours.answers, ours.end);
         if etcd == ours { have_all } else { Err(difference(&etcd, &ours)) }
     }
 
@@ -141,7 +142,8 @@ impl Run {
             return Ok(());
         }
         self.guarded += 1;
-        let (key, value) = (SENTINEL.into(), self.guarded.to_string().into());
+        let key = SENTINEL.into();
+        let value = self.guarded.to_string().into();
         let put = pb::PutRequest { key, value, ..Default::default() };
         self.ask(&Call::new(Method::Put, &put)).await?;
         let revision = self.known.revision;

@@ -37,7 +37,8 @@ impl Script {
                 Step::Call(Call::new(Method::Revoke, &pb::LeaseRevokeRequest { id }))
             }
             8..=12 => {
-                let (id, keys) = (self.any_lease_id(), self.rng.one_in(2));
+                let id = self.any_lease_id();
+                let keys = self.rng.one_in(2);
                 let request = pb::LeaseTimeToLiveRequest { id, keys };
                 Step::Call(Call::new(Method::TimeToLive, &request))
             }

@@ -234,7 +234,8 @@ impl Script {
 
     /// A revision, mostly one of the newest.
     fn revision(&mut self, known: &Known) -> i64 {
-        let (now, compacted) = (known.revision, known.compacted);
+        let now = known.revision;
+        let compacted = known.compacted;
         match self.rng.below(40) {
             0 => -1,
             1 => i64::MIN,

@@ -58,7 +58,8 @@ impl Script {
             return Step::Watch(WatchStep::Nothing(*stream));
         }
         let create = |start_revision, fragment, prev_kv| {
-            let (key, range_end) = (Bytes::from_static(b"f/"), Bytes::from_static(b"f0"));
+            let key = Bytes::from_static(b"f/");
+            let range_end = Bytes::from_static(b"f0");
             let request = pb::WatchCreateRequest {
                 key,
                 range_end,
@@ -69,7 +70,8 @@ impl Script {
             };
             Step::Watch(WatchStep::Create(*stream, request))
         };
-        let (value, start) = (vec![b'f'; self.world.request_bytes_max - 500], known.revision + 1);
+        let value = vec![b'f'; self.world.request_bytes_max - 500];
+        let start = known.revision + 1;
         for number in 0..VALUES {
             let key = format!("f/{number:02}").into();
             let put = pb::PutRequest { key, value: value.clone().into(), ..Default::default() };

@@ -37,7 +37,8 @@ async fn main() -> Outcome {
 fn options() -> Result<ConnectOptions, Box<dyn std::error::Error>> {
     let mut options = ConnectOptions::new();
     if let Ok(authority) = std::env::var("CA_FILE") {
-        let (cert, key) = (std::env::var("CERT_FILE")?, std::env::var("KEY_FILE")?);
+        let cert = std::env::var("CERT_FILE")?;
+        let key = std::env::var("KEY_FILE")?;
         let identity = Identity::from_pem(read(cert)?, read(key)?);
         let authority = Certificate::from_pem(read(authority)?);
         options = options.with_tls(TlsOptions::new().ca_certificate(authority).identity(identity));

@@ -33,7 +33,8 @@ fn withdrawal_is_repeated_during_the_drain() {
 #[release_tier(covered_by = "io-tokio/tools/base/src/registry/tests/mod.rs")]
 fn instance_returns_after_any_loss() {
     for mut cluster in both() {
-        let (tools, key) = (Tools::new(&cluster), key("web/192-0-2-7-8080"));
+        let tools = Tools::new(&cluster);
+        let key = key("web/192-0-2-7-8080");
         let line =
             format!("register Web.Example.Test. {ADDRESS} --ttl 2 --weight 7 --label zone=a=b");
         let mut register = tools.start(&line, &[]);
@@ -66,9 +67,11 @@ fn instance_returns_after_any_loss() {
 
 #[test]
 fn instance_is_registered_only_while_all_checks_pass() {
-    let (cluster, mut other) = (Cluster::start(1), Cluster::start(1));
+    let cluster = Cluster::start(1);
+    let mut other = Cluster::start(1);
     let (tools, web, port) = (Tools::new(&cluster), Listener::web("a"), Listener::web("b"));
-    let (address, grpc) = (web.address.to_string(), other.members[0].client);
+    let address = web.address.to_string();
+    let grpc = other.members[0].client;
     let checks = format!("--check /up --check grpc://{grpc} --check tcp://{}", port.address);
     let register = tools
         .start(&format!("register {WEB} {address} {QUICK} {checks} --check"), &["cmd:test -e up"]);
@@ -109,7 +112,8 @@ fn check_that_hangs_fails_and_is_killed() {
 #[test]
 fn command_is_stopped_after_the_withdrawal_and_its_status_is_returned() {
     let cluster = Cluster::start(1);
-    let (tools, line) = (Tools::new(&cluster), format!("register {WEB} {ADDRESS} --ttl 600"));
+    let tools = Tools::new(&cluster);
+    let line = format!("register {WEB} {ADDRESS} --ttl 600");
     let script = "trap 'echo reloads' HUP; trap '\"$0\" ctl services; echo stops; exit 7' TERM
                   echo runs; while :; do sleep 0.05; done";
     let mut register = tools.start(&line, &["--", "sh", "-c", script, linked().program]);

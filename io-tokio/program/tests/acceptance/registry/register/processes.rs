@@ -272,7 +272,8 @@ fn unshare() -> Command {
 
 #[test]
 fn first_process_ignores_ctrl_z_and_stops_the_helpers_that_it_inherits() {
-    let (mut command, host) = (unshare(), Host::new());
+    let mut command = unshare();
+    let host = Host::new();
     let script = "trap 'echo suspended >>log' TSTP
                   trap 'echo 40 >>log' 40; trap 'exit 3' TERM
                   echo $$ >command.pid; while :; do sleep 0.05 & wait; done";

@@ -30,7 +30,8 @@ fn history(tools: &Tools) -> String {
 fn successor_keeps_the_key_when_its_predecessor_withdraws() {
     for cluster in both() {
         let tools = Tools::new(&cluster);
-        let (mut old, _new) = (start(&tools, 1, 30), start(&tools, 2, 600));
+        let mut old = start(&tools, 1, 30);
+        let _new = start(&tools, 2, 600);
         old.wait_for_log("another process holds the key");
         old.stop();
         assert_eq!(history(&tools), "12");
@@ -41,7 +42,8 @@ fn successor_keeps_the_key_when_its_predecessor_withdraws() {
 fn predecessor_returns_before_its_next_round_when_the_successor_withdraws() {
     let cluster = Cluster::start(1);
     let tools = Tools::new(&cluster);
-    let (old, mut new) = (start(&tools, 1, 600), start(&tools, 2, 600));
+    let old = start(&tools, 1, 600);
+    let mut new = start(&tools, 2, 600);
     new.stop();
     old.wait_for_log("\"again\":true");
     assert_eq!(history(&tools), "12-1");
@@ -52,7 +54,8 @@ fn predecessor_returns_before_its_next_round_when_the_successor_withdraws() {
 fn predecessor_returns_before_the_lease_of_a_killed_successor_expires() {
     let cluster = Cluster::start(1);
     let tools = Tools::new(&cluster);
-    let (old, new) = (start(&tools, 1, 9), start(&tools, 2, 20));
+    let old = start(&tools, 1, 9);
+    let new = start(&tools, 2, 20);
     old.wait_for_log("another process holds the key");
     new.signal(Signal::KILL);
     old.wait_for_log("\"again\":true");

@@ -27,7 +27,8 @@ fn without_cluster() -> Tools {
 
 /// A function that sets all these keys to the next number, in one revision.
 fn counter(cluster: &Cluster, keys: &'static [&str]) -> impl FnMut() + Send + use<> {
-    let (api, mut numbers) = (cluster.members[0].api(), 0_u64..);
+    let api = cluster.members[0].api();
+    let mut numbers = 0_u64..;
     move || {
         let value = numbers.next().unwrap().to_string();
         api.put_all(keys.iter().map(|key| (key.to_string(), value.clone().into()))).unwrap();

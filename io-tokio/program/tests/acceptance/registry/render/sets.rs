@@ -38,7 +38,8 @@ fn files_are_checked_together_and_reloaded_once() {
 #[test]
 fn files_come_from_one_revision() {
     let cluster = Cluster::start(1);
-    let (tools, mut put) = (Tools::new(&cluster), counter(&cluster, &["a", "b"]));
+    let tools = Tools::new(&cluster);
+    let mut put = counter(&cluster, &["a", "b"]);
     put();
     tools.write("a.j2", "{{ key('a') }}");
     tools.write("b.j2", "{{ key('b') }}");

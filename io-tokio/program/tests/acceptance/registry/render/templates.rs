@@ -109,7 +109,8 @@ fn template_is_never_its_own_file() {
 
 #[test]
 fn nginx_accepts_the_manuals_template_with_and_without_instances() {
-    let (nginx, cluster) = (find_client("nginx"), Cluster::start(1));
+    let nginx = find_client("nginx");
+    let cluster = Cluster::start(1);
     let tools = Tools::new(&cluster);
     let page = fs::read_to_string(workspace().join("docs/render.md")).unwrap();
     tools.write("t", page.split("```").find(|block| block.contains("upstream web")).unwrap());

@@ -112,7 +112,8 @@ impl Trial {
         let (watched, ..) = tokio::join!(
             self.watch(to),
             self.repeat("put", to, put, |answer| {
-                let (header, now) = (answer.header.unwrap_or_default(), Instant::now());
+                let header = answer.header.unwrap_or_default();
+                let now = Instant::now();
                 let (at, term, revision) = self.written.get().unwrap_or((now, 0, 0));
                 self.gap.update(|gap| gap.max(now - at));
                 self.written.set(Some((
@@ -158,7 +159,8 @@ impl Trial {
     /// Follows all revisions, up to the last that was acknowledged.
     async fn watch(&self, to: &Connection) -> Result<(), Status> {
         let (_open, requests) = Requests::new(vec![watch_of(KEY.into(), "".into())]);
-        let (mut frames, mut seen) = (to.watch().watch(requests).await?.into_inner(), None);
+        let mut frames = to.watch().watch(requests).await?.into_inner();
+        let mut seen = None;
         while !self.is_over.get() || seen < self.written.get().map(|(.., revision)| revision) {
             let Ok(frame) = timeout(LATE, frames.message()).await else { continue };
             let frame = frame?.filter(|frame| !frame.canceled);

@@ -39,7 +39,8 @@ impl Cluster {
             named => named.into(),
         };
         let ports = free_ports(2 * MEMBERS).map_err(failed)?;
-        let ((clients, peers), secure) = (ports.split_at(MEMBERS), write_certificates(dir.path())?);
+        let (clients, peers) = ports.split_at(MEMBERS);
+        let secure = write_certificates(dir.path())?;
         let commands = std::array::from_fn(|number| {
             let own = with_tls(&member_flags(number, clients, peers, dir.path()), &secure);
             let all = own.iter().chain(&flags.server_flag).map(OsString::from);
@@ -54,7 +55,8 @@ impl Cluster {
     }
 
     fn start(&self, number: usize) -> std::io::Result<Child> {
-        let (mut command, log) = (child::command(&self.commands[number])?, self.log_path(number));
+        let mut command = child::command(&self.commands[number])?;
+        let log = self.log_path(number);
         // On a member's machine, these variables may name its log, its backup or its cluster.
         for (name, _) in std::env::vars_os() {
             if ["ETCD_", "QUORATE_"].iter().any(|it| name.to_string_lossy().starts_with(it)) {

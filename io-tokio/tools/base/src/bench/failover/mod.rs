@@ -57,7 +57,8 @@ pub(super) fn check(
 
 /// Runs the trials, up to an interrupt.
 pub(super) async fn run(flags: &Failover) -> Result<Results, Failure> {
-    let (mut ended, mut results) = (signals::ended()?.or_hung_up()?, Results::default());
+    let mut ended = signals::ended()?.or_hung_up()?;
+    let mut results = Results::default();
     let mut cluster = Cluster::prepare(flags).map_err(Failure::new)?;
     let outcome = tokio::select! {
         biased;
@@ -108,10 +109,13 @@ impl fmt::Display for Results {
         writeln!(f, "Longest gap between acknowledged writes, in ms:\n")?;
         writeln!(f, "  Leader gets  Trials     Best   Median    Worst   Errors")?;
         for (name, Trials { gaps_ms, errors }) in &self.0 {
-            let (mut gaps, count) = (gaps_ms.clone(), gaps_ms.len());
+            let mut gaps = gaps_ms.clone();
+            let count = gaps_ms.len();
             gaps.sort_by(f64::total_cmp);
             let median = f64::midpoint(gaps[(count - 1) / 2], gaps[count / 2]);
-            let (best, worst, errors) = (gaps[0], gaps[count - 1], errors.values().sum::<u64>());
+            let best = gaps[0];
+            let worst = gaps[count - 1];
+            let errors = errors.values().sum::<u64>();
             writeln!(f, "  {name:11} {count:7} {best:8.0} {median:8.0} {worst:8.0} {errors:8}")?;
         }
         for (name, trials) in self.0.iter().filter(|(_, trials)| !trials.errors.is_empty()) {

@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn missing_and_repeated_revisions_are_found() {
-        let (mut written, mut seen) = (Revisions::from(10), Revisions::from(10));
+        let mut written = Revisions::from(10);
+        let mut seen = Revisions::from(10);
         assert!([10, 11, 200].into_iter().all(|revision| written.add(revision)));
         assert_eq!([9, 11, 11, 12].map(|revision| seen.add(revision)), [false, true, false, true]);
         assert_eq!(written.missing_in(&seen), 2);

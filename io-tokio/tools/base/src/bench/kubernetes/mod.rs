@@ -122,7 +122,8 @@ impl ControlPlane {
 
     /// Finds the objects that earlier runs have left.
     async fn survey(shape: Shape, target: &Target) -> Outcome<Arc<Self>> {
-        let (acknowledged, origin) = (Acknowledged::new(Vec::new()), Instant::now());
+        let acknowledged = Acknowledged::new(Vec::new());
+        let origin = Instant::now();
         let plane = Self { shape, acknowledged, origin, events_lease: AtomicI64::new(0) };
         let revisions =
             Reader::new(&plane, target, 0).survey().await.map_err(|it| format_status(&it))?;
@@ -156,7 +157,9 @@ impl ControlPlane {
         bench_run: &Arc<BenchRun>,
     ) -> Outcome<Vec<Stats>> {
         let (written, finished) = oneshot::channel();
-        let (plane, writing, load) = (Arc::clone(self), Arc::clone(target), *load);
+        let plane = Arc::clone(self);
+        let writing = Arc::clone(target);
+        let load = *load;
         let running = Arc::clone(bench_run);
         let write = move || {
             let make = move |connection: &_, _| Writer {
@@ -188,7 +191,8 @@ impl ControlPlane {
         let first = reader(0).revision().await? + 1;
         *self.acknowledged.revisions() = Revisions::from(first);
         let seen = [(); WATCHERS].map(|()| RefCell::new(Revisions::from(first)));
-        let (lags, pages) = (RefCell::default(), RefCell::default());
+        let lags = RefCell::default();
+        let pages = RefCell::default();
         let watch = |(member, seen)| reader(member).watch(first, seen, &lags, bench_run);
         let for_ever = join4(
             join_all(seen.iter().enumerate().map(watch)),
@@ -198,7 +202,8 @@ impl ControlPlane {
         );
         let until_seen = async {
             let writes = writes.await?;
-            let (last, since) = (self.acknowledged.revisions().last, Instant::now());
+            let last = self.acknowledged.revisions().last;
+            let since = Instant::now();
             let is_behind = || seen.iter().any(|seen| seen.borrow().last < last);
             while is_behind() && since.elapsed() < WATCHERS_TIMEOUT {
                 tokio::time::sleep(WATCHERS_INTERVAL).await;

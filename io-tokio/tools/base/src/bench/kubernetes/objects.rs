@@ -107,8 +107,10 @@ impl Object {
 
 /// The object by which a node says that it lives.
 pub(super) fn lease(node: u64) -> Vec<u8> {
-    let (own, name) = (&mut Draws(!node), format!("node-{node:07}"));
-    let (mut lease, owner) = (Object::new("Lease", &name, own), own.uid());
+    let own = &mut Draws(!node);
+    let name = format!("node-{node:07}");
+    let mut lease = Object::new("Lease", &name, own);
+    let owner = own.uid();
     let group = "coordination.k8s.io/v1";
     lease.add([group, "kube-node-lease", "Node", &name, &owner, &name, group]);
     lease.manage("metadata ownerReferences spec");
@@ -129,9 +131,11 @@ pub(super) fn event(number: u64) -> Vec<u8> {
 
 /// A pod of 5 to 20 kB.
 pub(super) fn pod(number: u64) -> Vec<u8> {
-    let (own, shared) = (&mut Draws(number << 20), &mut Draws(spread(number) % DEPLOYMENTS));
+    let own = &mut Draws(number << 20);
+    let shared = &mut Draws(spread(number) % DEPLOYMENTS);
     let app = format!("{}-{}-{}", shared.word(), shared.word(), shared.below(100));
-    let (set, owner) = (format!("{app}-{}", shared.hex(10)), shared.uid());
+    let set = format!("{app}-{}", shared.hex(10));
+    let owner = shared.uid();
     let mut pod = Object::new("Pod", &format!("{set}-{}", own.hex(5)), own);
     let address = format!("10.{}.{}.{}", own.below(256), own.below(256), own.below(256));
     let volume = format!("kube-api-access-{}", own.hex(5));

@@ -66,7 +66,8 @@ impl<'a> Reader<'a> {
             while object < end {
                 // A bounded range, because the answer counts all its keys.
                 let last = end.min(object + KEYS_ONLY_PAGE_KEYS as u64) - 1;
-                let (key, range_end) = (shape.key(object), key_after(&shape.key(last)));
+                let key = shape.key(object);
+                let range_end = key_after(&shape.key(last));
                 let page = RangeRequest { key, range_end, keys_only: true, ..Default::default() };
                 let mut found = self.range(page).await?.kvs.into_iter().peekable();
                 for object in object..=last {

@@ -57,7 +57,8 @@ impl Trials {
         target: &Target,
         attend: impl Fn(&Plan, Load) -> Result<Report<'a>, Failure>,
     ) -> Result<Conclusion<'a>, Failure> {
-        let (mut shape, mut held) = (self.first, None);
+        let mut shape = self.first;
+        let mut held = None;
         loop {
             let plane = runtime.block_on(ControlPlane::survey(shape, target));
             let (report, verdict) =

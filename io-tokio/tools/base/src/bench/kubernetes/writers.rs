@@ -48,7 +48,8 @@ impl Founder {
             return Ok(());
         }
         let put = |object: &u64| {
-            let (key, value) = (shape.key(*object), self.plane.stamped(shape.value(*object)));
+            let key = shape.key(*object);
+            let value = self.plane.stamped(shape.value(*object));
             let put = PutRequest { key, value, ..PutRequest::default() };
             RequestOp { request: Some(Request::RequestPut(put)) }
         };
@@ -67,7 +68,8 @@ pub(super) struct Writer {
 
 impl Work for Writer {
     async fn step(&mut self, turn: u64) -> Step {
-        let (shape, round) = (self.plane.shape, turn / ROUND_TURNS);
+        let shape = self.plane.shape;
+        let round = turn / ROUND_TURNS;
         let written = match turn % ROUND_TURNS {
             at @ ..LEASE_TURNS => {
                 self.change((round * LEASE_TURNS + at) % shape.nodes, false).await
@@ -105,7 +107,8 @@ impl Writer {
         known: &mut Known,
         deletes: bool,
     ) -> Result<(), Status> {
-        let (shape, key) = (self.plane.shape, self.plane.shape.key(object));
+        let shape = self.plane.shape;
+        let key = self.plane.shape.key(object);
         loop {
             let deletes = deletes && known.revision > 0;
             let value =

@@ -39,7 +39,8 @@ impl Report<'_> {
 /// A histogram with equal steps from the lowest to the highest latency: the upper limit of each
 /// step in seconds, and its number of operations.
 fn steps(stats: &Stats, count: u32) -> Vec<(f64, u64)> {
-    let (fastest, slowest) = (stats.latency_nanos.min() as f64, stats.latency_nanos.max() as f64);
+    let fastest = stats.latency_nanos.min() as f64;
+    let slowest = stats.latency_nanos.max() as f64;
     let limit = |step: u32| fastest + (slowest - fastest) * f64::from(step) / f64::from(count);
     let limits: Vec<f64> = (0..=count).map(limit).collect();
     let mut steps: Vec<(f64, u64)> = limits.iter().map(|nanos| (nanos / 1e9, 0)).collect();

@@ -58,7 +58,8 @@ fn draw_into(svg: &mut String, report: &Report<'_>) -> Drawn {
 fn percentages(stats: &Stats) -> Vec<(f64, f64)> {
     let step_of =
         |nanos: u64| (((nanos.max(1) as f64) / 1e6).log10() * DECADE_STEPS).floor() as i64;
-    let (first, last) = (step_of(stats.latency_nanos.min()), step_of(stats.latency_nanos.max()));
+    let first = step_of(stats.latency_nanos.min());
+    let last = step_of(stats.latency_nanos.max());
     let mut counts = vec![0; (last - first + 1).max(1) as usize];
     for recorded in stats.latency_nanos.iter_recorded() {
         let step = step_of(recorded.value_iterated_to()).clamp(first, last);
@@ -90,7 +91,8 @@ fn rates(stats: &Stats) -> Vec<(f64, f64)> {
 /// The range of an axis, which is never empty.
 fn bounds(courses: &[NamedLine<'_>], of: fn(&(f64, f64)) -> f64) -> (f64, f64) {
     let all = || courses.iter().flat_map(|(_, points)| points.iter().map(of));
-    let (least, most) = (all().fold(f64::INFINITY, f64::min), all().fold(0.0, f64::max));
+    let least = all().fold(f64::INFINITY, f64::min);
+    let most = all().fold(0.0, f64::max);
     if least < most { (least, most) } else { (least.min(most), most.max(least.min(1.0)) + 1.0) }
 }
 
@@ -102,8 +104,8 @@ fn frame<'a, 'b>(area: &'a Area<'b>, caption: &str) -> ChartBuilder<'a, 'static,
 }
 
 fn distribution(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
-    let ((least, most), (_, percentage_max)) =
-        (bounds(courses, |it| it.0), bounds(courses, |it| it.1));
+    let (least, most) = bounds(courses, |it| it.0);
+    let (_, percentage_max) = bounds(courses, |it| it.1);
     let mut chart = frame(area, "latency: share of operations, %")
         .build_cartesian_2d((least..most * 1.05).log_scale(), 0.0..percentage_max * 1.1)?;
     chart
@@ -124,7 +126,8 @@ fn distribution(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
 }
 
 fn percentiles(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
-    let ((_, nines), (least, most)) = (bounds(courses, |it| it.0), bounds(courses, |it| it.1));
+    let (_, nines) = bounds(courses, |it| it.0);
+    let (least, most) = bounds(courses, |it| it.1);
     let least = least.max(most / 1e6).max(1e-6);
     let mut chart = frame(area, "latency: milliseconds within which a share of operations ended")
         .build_cartesian_2d(0.0..nines, (least * 0.9..most * 1.1).log_scale())?;
@@ -143,7 +146,8 @@ fn percentiles(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
 }
 
 fn throughput(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
-    let ((_, seconds), (_, most)) = (bounds(courses, |it| it.0), bounds(courses, |it| it.1));
+    let (_, seconds) = bounds(courses, |it| it.0);
+    let (_, most) = bounds(courses, |it| it.1);
     let mut chart =
         frame(area, "operations per second").build_cartesian_2d(0.0..seconds, 0.0..most * 1.1)?;
     chart.configure_mesh().light_line_style(WHITE).x_desc("seconds").draw()?;

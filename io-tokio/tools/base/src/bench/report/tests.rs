@@ -22,7 +22,9 @@ fn stats() -> Stats {
 fn with_report<T>(tracks: Vec<(&'static str, Stats)>, look: impl FnOnce(&Report<'_>) -> T) -> T {
     let target = Target::of_ports(&["127.0.0.1:1".parse().unwrap()]).unwrap();
     let load = Load { clients: 4, connections: 2, threads: 8, tracks: tracks.len() };
-    let (benchmark, seconds, is_interrupted) = ("put", 2.0, false);
+    let benchmark = "put";
+    let seconds = 2.0;
+    let is_interrupted = false;
     look(&Report { benchmark, target: &target, load, seconds, is_interrupted, tracks })
 }
 

@@ -174,13 +174,14 @@ impl Part {
         let writing = target.line(self.thread).await?;
         let mut watchers = JoinSet::new();
         for (number, stream) in numbers(self.shared.fan.streams).enumerate() {
-            let (part, connection) =
-                (self.clone(), connections[number % connections.len()].clone());
+            let part = self.clone();
+            let connection = connections[number % connections.len()].clone();
             watchers.spawn_local(async move { part.watch(&connection, stream).await });
         }
         let mut writers = JoinSet::new();
         for number in numbers(load.clients) {
-            let (part, connection) = (self.clone(), writing.clone());
+            let part = self.clone();
+            let connection = writing.clone();
             writers.spawn_local(async move {
                 part.meet(Rendezvous::Ready).await;
                 part.write(&connection, number).await;
@@ -311,12 +312,14 @@ impl Part {
 impl Shared {
     /// Waits for missing events until none arrive for a while; returns how many are still missing.
     async fn wait_for_events(&self) -> u64 {
-        let (mut last, mut since) = (0, Instant::now());
+        let mut last = 0;
+        let mut since = Instant::now();
         loop {
             let seen = self.seen.load(Ordering::Relaxed);
             let missing = self.expected.load(Ordering::Relaxed).saturating_sub(seen);
             if seen != last {
-                (last, since) = (seen, Instant::now());
+                last = seen;
+                since = Instant::now();
             }
             if missing == 0 || since.elapsed() > DELIVERY_MAX {
                 return missing;

@@ -54,8 +54,8 @@ impl Unsynced {
             bench_run.meet(Rendezvous::Ready, 1).await;
             let mut watchers = JoinSet::new();
             for stream in 0..self.streams {
-                let (connection, seen) =
-                    (connections[stream % connections.len()].clone(), seen.clone());
+                let connection = connections[stream % connections.len()].clone();
+                let seen = seen.clone();
                 let watches =
                     self.watches / self.streams + usize::from(stream < self.watches % self.streams);
                 let wanted = watches as u64 * self.events;
@@ -81,7 +81,8 @@ impl Unsynced {
     async fn write(&self, connection: &Connection) -> Outcome<i64> {
         let mut first = 0;
         for number in 0..self.events {
-            let (key, value) = (Bytes::from_static(WATCHED), Bytes::from(number.to_string()));
+            let key = Bytes::from_static(WATCHED);
+            let value = Bytes::from(number.to_string());
             let put = connection.kv().put(PutRequest { key, value, ..PutRequest::default() }).await;
             let header = put.map_err(|status| format_status(&status))?.into_inner().header;
             if number == 0 {
@@ -121,7 +122,8 @@ async fn watch(
 async fn read(connection: &Connection, bench_run: &BenchRun, stats: &mut Stats) {
     let mut kv = connection.kv();
     while bench_run.turn().await.is_some() {
-        let (key, called) = (Bytes::from_static(READ), Instant::now());
+        let key = Bytes::from_static(READ);
+        let called = Instant::now();
         let request = RangeRequest { key, serializable: true, ..RangeRequest::default() };
         let answer = kv.range(request).await;
         let now = Instant::now();

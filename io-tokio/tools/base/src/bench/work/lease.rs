@@ -27,7 +27,8 @@ pub struct KeepAlive {
 impl KeepAlive {
     /// Creates a client with a number of leases.
     pub fn new(connection: &Connection, leases: usize, ttl_seconds: i64) -> Self {
-        let (ids, stream) = (Vec::new(), None);
+        let ids = Vec::new();
+        let stream = None;
         Self { lease: connection.lease(), leases: leases.max(1), ttl_seconds, ids, stream }
     }
 
@@ -92,7 +93,8 @@ impl Grant {
     async fn grant(&mut self, turn: u64) -> Result<(), Status> {
         let request = LeaseGrantRequest { id: 0, ttl: self.ttl_seconds };
         let lease = self.lease.lease_grant(request).await?.into_inner().id;
-        let (key, value) = (Bytes::from(format!("granted/{turn:010}")), self.value.clone());
+        let key = Bytes::from(format!("granted/{turn:010}"));
+        let value = self.value.clone();
         self.kv.put(PutRequest { key, value, lease, ..PutRequest::default() }).await.map(drop)
     }
 }

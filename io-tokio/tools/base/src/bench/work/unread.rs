@@ -50,7 +50,8 @@ impl Unread {
         let answer = service.call(request).await.map_err(to_text)?;
         // A refusal has its status in the headers, not in trailers.
         let mut status = code(answer.headers());
-        let (mut body, mut bytes) = (Box::pin(answer.into_body()), 0);
+        let mut body = Box::pin(answer.into_body());
+        let mut bytes = 0;
         while let Some(frame) = poll_fn(|cx| body.as_mut().poll_frame(cx)).await {
             let frame = frame.map_err(|error| error.to_string())?;
             bytes += frame.data_ref().map_or(0, |data| data.len() as u64);

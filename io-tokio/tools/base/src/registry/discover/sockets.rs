@@ -150,7 +150,8 @@ fn serve_at(
         SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?,
     }
     for _ in 0..std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX) {
-        let (responder, socket) = (responder.clone(), socket.try_clone()?);
+        let responder = responder.clone();
+        let socket = socket.try_clone()?;
         std::thread::Builder::new().name("dns-udp".into()).spawn(move || {
             let mut query = [0; QUERY_BYTES_MAX];
             loop {
@@ -162,7 +163,8 @@ fn serve_at(
     listener.set_nonblocking(true)?;
     let runtime = tcp.next();
     let _entered = runtime.enter();
-    let (responder, listener) = (responder.clone(), tokio::net::TcpListener::from_std(listener)?);
+    let responder = responder.clone();
+    let listener = tokio::net::TcpListener::from_std(listener)?;
     runtime.spawn(async move {
         keep_task_running("dns-tcp", || accept(&responder, &listener)).await;
     });
@@ -170,12 +172,15 @@ fn serve_at(
 }
 
 fn exchange_datagrams(responder: &Responder, socket: &UdpSocket, query: &mut [u8]) -> Option<()> {
-    let (socket, flags, mut control) = (socket.as_raw_fd(), MsgFlags::empty(), [0; 64]);
+    let socket = socket.as_raw_fd();
+    let flags = MsgFlags::empty();
+    let mut control = [0; 64];
     let mut parts = [IoSliceMut::new(query)];
     let received =
         recvmsg::<SockaddrStorage>(socket, &mut parts, Some(&mut control), flags).ok()?;
-    let (bytes, client, mut destination) =
-        (received.bytes, received.address?, received.cmsgs().ok()?.next());
+    let bytes = received.bytes;
+    let client = received.address?;
+    let mut destination = received.cmsgs().ok()?.next();
     let v6 = || client.as_sockaddr_in6().map(|it| it.ip().into());
     let ip = client.as_sockaddr_in().map(|it| it.ip().into()).or_else(v6)?;
     let answer = responder.answer(&query[..bytes], responder.transport(ip))?;

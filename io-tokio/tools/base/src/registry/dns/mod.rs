@@ -70,7 +70,8 @@ pub(crate) fn answer(
     transport: Transport,
 ) -> Option<Answer> {
     let query = Message::from_octets(packet).ok().filter(|it| !it.header().qr())?;
-    let (question, edns) = (query.sole_question().ok(), edns(&query));
+    let question = query.sole_question().ok();
+    let edns = edns(&query);
     let opt = edns.as_ref().and_then(Option::as_ref);
     let wanted = opt.map_or(0, OptRecord::udp_payload_size);
     let bytes_max = usize::from(match transport {
@@ -97,7 +98,8 @@ pub(crate) fn answer(
     builder.set_push_limit(bytes_max + 1 - opt.map_or(0, |_| OPT_BYTES));
     let mut builder = builder.question();
     question.iter().try_for_each(|question| builder.push(question)).ok()?;
-    let (queried, turn) = (question.as_ref().map(|it| it.qname()), query.header().id().into());
+    let queried = question.as_ref().map(|it| it.qname());
+    let turn = query.header().id().into();
     let mut builder = builder.answer();
     let mut fits = found.answers.iter().all(|set| push(&mut builder, set, queried, turn));
     let mut builder = builder.authority();
@@ -142,7 +144,8 @@ fn push(
     queried: Option<&impl ToName>,
     turn: usize,
 ) -> bool {
-    let (count, ttl) = (set.records.len(), Ttl::from_secs(set.ttl));
+    let count = set.records.len();
+    let ttl = Ttl::from_secs(set.ttl);
     let mut records = set.records.iter().cycle().skip(turn % count.max(1)).take(count);
     records.all(|data| match (&set.owner, queried) {
         (Some(owner), _) => section.push((owner, ttl, data)).is_ok(),

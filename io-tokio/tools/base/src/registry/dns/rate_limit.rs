@@ -53,7 +53,8 @@ mod tests {
     fn each_network_has_its_own_rate() {
         let limit = RateLimit::new(10, 1);
         let allowed = |millis, client: &str| {
-            let (now, client) = (Duration::from_millis(millis), client.parse().unwrap());
+            let now = Duration::from_millis(millis);
+            let client = client.parse().unwrap();
             (0..100).filter(|_| limit.allows(now, client)).count()
         };
         assert_eq!(allowed(0, "192.0.2.1"), 10);

@@ -40,7 +40,8 @@ pub(super) fn find<R: Deref<Target = Registry>>(
     let Some(mut zone) = zones.around(queried) else { return Found::refused() };
     let count_max = bytes_max / RECORD_BYTES_MIN;
     let search = Search { zones, registries, count_max, turn: turn.into() };
-    let (mut found, mut aliases) = (Found::default(), Vec::new());
+    let mut found = Found::default();
+    let mut aliases = Vec::new();
     loop {
         let name = aliases.last().unwrap_or(queried);
         let mut lookup = search.lookup(zone, name, kind);
@@ -122,7 +123,8 @@ impl<'a, R: Deref<Target = Registry>> Search<'a, R> {
             let host = self.locate(&group, host.clone());
             let mut lookup = self.collect(&group, Rtype::NULL);
             lookup.set.records.insert(Cname::new(wire(&host)).into());
-            (lookup.set.ttl, lookup.alias) = (self.ttl(instance), Some(host));
+            lookup.set.ttl = self.ttl(instance);
+            lookup.alias = Some(host);
             return lookup;
         }
         // ANY gets the first type that has records, as RFC 8482 allows.
@@ -212,8 +214,8 @@ impl<'a, R: Deref<Target = Registry>> Search<'a, R> {
     /// The instance whose host the name is an alias of. A CNAME excludes all other records, so a
     /// name is one only if it has no others, or if its clients need an address that is not here.
     fn alias<'b>(&self, zone: &Zone, group: &Group<'b>) -> Option<&'b Instance> {
-        let (name, first) =
-            (&group.name, &group.instances[..group.instances.len().min(DECIDING_MAX)]);
+        let name = &group.name;
+        let first = &group.instances[..group.instances.len().min(DECIDING_MAX)];
         let is_plain =
             |it: &&Instance| !it.has_mx && (it.address.is_none() || host_name(it).is_some());
         if !first.iter().all(is_plain)
@@ -260,7 +262,9 @@ impl<'a, R: Deref<Target = Registry>> Search<'a, R> {
 
     /// Gathers the records of a group.
     fn collect(&self, group: &Group, kind: Rtype) -> Lookup {
-        let (mut records, mut targets, mut ttl) = (BTreeSet::new(), BTreeSet::new(), None::<u32>);
+        let mut records = BTreeSet::new();
+        let mut targets = BTreeSet::new();
+        let mut ttl = None::<u32>;
         let count_max = self.zones.rules.records_max.min(self.count_max + 1);
         let is_address = [Rtype::A, Rtype::AAAA].contains(&kind) && !group.name.is_reverse();
         let mut budget = INSTANCES_MAX;
@@ -297,7 +301,9 @@ impl<'a, R: Deref<Target = Registry>> Search<'a, R> {
 
     /// The instances that a host in the zones stands for, also through other such hosts.
     fn behind(&self, host: Name, budget: &mut usize) -> Vec<&'a Instance> {
-        let (mut hosts, mut instances, mut next) = (vec![host], Vec::new(), 0);
+        let mut hosts = vec![host];
+        let mut instances = Vec::new();
+        let mut next = 0;
         while let Some(host) = hosts.get(next).filter(|_| *budget > 0) {
             next += 1;
             let Some(zone) = self.zones.around(host) else { continue };

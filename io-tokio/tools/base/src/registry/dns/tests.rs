@@ -4,7 +4,8 @@ use domain::rdata::AllRecordData;
 use super::*;
 
 fn put(path: &str, value: &str) -> KeyValue {
-    let (key, value) = (format!("/skydns/test/example/{path}").into(), value.to_owned().into());
+    let key = format!("/skydns/test/example/{path}").into();
+    let value = value.to_owned().into();
     KeyValue { key, value, ..KeyValue::default() }
 }
 
@@ -263,7 +264,8 @@ fn reverse_name_with_a_key_has_no_other_pointer() {
 
 #[test]
 fn names_choose_a_data_centre_and_targets_keep_it() {
-    let (a, b) = (r#"{"host":"192.0.2.1","port":80}"#, r#"{"host":"192.0.2.2","port":80}"#);
+    let a = r#"{"host":"192.0.2.1","port":80}"#;
+    let b = r#"{"host":"192.0.2.2","port":80}"#;
     let east = registry(&[("web/a", a), ("host", a)]);
     let west = registry(&[
         ("web/a", b),
@@ -291,7 +293,8 @@ fn names_choose_a_data_centre_and_targets_keep_it() {
 
 #[test]
 fn cluster_that_was_never_read_denies_no_names_and_hides_no_others() {
-    let (unread, read) = (Registry::default(), registry(&[("web/a", r#"{"host":"192.0.2.1"}"#)]));
+    let unread = Registry::default();
+    let read = registry(&[("web/a", r#"{"host":"192.0.2.1"}"#)]);
     for (registries, name, expected) in [
         (&[&unread][..], "web", "SERVFAIL"),
         (&[&unread, &read], "web", "NOERROR web 5 A 192.0.2.1"),

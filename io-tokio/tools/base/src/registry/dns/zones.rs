@@ -69,7 +69,8 @@ impl Zones {
         // Serial numbers wrap around.
         let serial = Serial(revision as u32);
         let [refresh, retry, expire, ttl] = [7200, 1800, 86400, self.rules.ttl].map(Ttl::from_secs);
-        let (server, hostmaster) = (wire(&zone.server), wire(&zone.hostmaster));
+        let server = wire(&zone.server);
+        let hostmaster = wire(&zone.hostmaster);
         Soa::new(server, hostmaster, serial, refresh, retry, expire, ttl).into()
     }
 }

@@ -185,7 +185,8 @@ impl Reader {
         let ranges: BTreeSet<_> = all.iter().filter(|it| !is_covered(it)).cloned().collect();
         if ranges != self.ranges {
             self.shared.write().retain(|key| ranges.iter().any(|range| range.has(key)));
-            (self.ranges, self.watch) = (ranges, None);
+            self.ranges = ranges;
+            self.watch = None;
         }
     }
 
@@ -221,7 +222,8 @@ impl Reader {
     }
 
     async fn read(&mut self, ranges: BTreeSet<KeyRange>) -> Result<(), CallError> {
-        let (mut keys, mut revision) = (Keys::new(), self.listed);
+        let mut keys = Keys::new();
+        let mut revision = self.listed;
         for range in &ranges {
             let substitutes = self.read_permitted(range, &mut revision, &mut keys).await?;
             self.note_permission(range, substitutes);
@@ -252,7 +254,8 @@ impl Reader {
     /// Lists again if this process has stood still, since old changes may be waiting in the watch.
     fn note_silence(&mut self) {
         if self.sight == Sight::Seen && self.heard.elapsed() > SILENCE_MAX {
-            (self.sight, self.watch) = (Sight::Late, None);
+            self.sight = Sight::Late;
+            self.watch = None;
         }
     }
 
@@ -296,7 +299,8 @@ impl Reader {
         if is_mistake(error) && !self.is_remote && self.shared.read().revision == 0 {
             return Err(self.link.failure(error));
         }
-        (self.watch, self.sight) = (None, Sight::Late);
+        self.watch = None;
+        self.sight = Sight::Late;
         self.shared.write().is_current = false;
         self.link.fail(error).await;
         // Readers that lost their member together do not list together.
@@ -329,7 +333,8 @@ impl Reader {
             connection.watch().watch(outgoing).await.map_err(plain)
         };
         let answers = timeout(self.link.within, start).await.map_err(|_| CallError::Late)??;
-        let (answers, ask_at) = (answers.into_inner(), Instant::now() + PROGRESS_INTERVAL);
+        let answers = answers.into_inner();
+        let ask_at = Instant::now() + PROGRESS_INTERVAL;
         self.watch = Some(Watch { requests, answers, ask_at, unanswered: 0 });
         Ok(())
     }
@@ -343,7 +348,8 @@ impl Reader {
                 return Ok(());
             }
             self.handle(answer.ok_or_else(|| Status::unavailable("the watch ended"))?).await?;
-            (watch.ask_at, watch.unanswered) = (Instant::now() + PROGRESS_INTERVAL, 0);
+            watch.ask_at = Instant::now() + PROGRESS_INTERVAL;
+            watch.unanswered = 0;
         } else if Instant::now() >= watch.ask_at {
             if watch.unanswered == UNANSWERED_MAX {
                 return Err(Status::unavailable("the member has stopped answering").into());
@@ -364,7 +370,8 @@ impl Reader {
         }
         self.link.succeed();
         self.shared.write().is_current = true;
-        (self.pause, self.heard) = (PAUSE_MIN, Instant::now());
+        self.pause = PAUSE_MIN;
+        self.heard = Instant::now();
         // The watches of several ranges are not in step.
         let mut revision = self.shared.read().revision;
         let change = |event: &Event| {

@@ -87,7 +87,8 @@ impl Reader {
         if self.denied.get(range) == substitutes.as_ref() {
             return;
         }
-        let (datacenter, prefix) = (self.link.datacenter.as_deref(), range.start.escape_ascii());
+        let datacenter = self.link.datacenter.as_deref();
+        let prefix = range.start.escape_ascii();
         match &substitutes {
             None => info!(datacenter, %prefix, "the user may now read these keys"),
             Some(_) if *range == KeyRange::prefix(Maintenance::PREFIX) => warn!(

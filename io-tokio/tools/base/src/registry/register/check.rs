@@ -116,7 +116,8 @@ mod tests {
         assert_eq!(parse("/up?all=1"), http("http://[2001:db8::7]:8080", "/up?all=1"));
         assert_eq!(parse("HTTPS://a.test"), http("https://a.test:443", "/"));
         assert_eq!(parse("tcp"), Ok(Check::Tcp(url("http://[2001:db8::7]:8080"))));
-        let (server, service) = (url("https://a.test:9"), "a.B".into());
+        let server = url("https://a.test:9");
+        let service = "a.B".into();
         assert_eq!(parse("grpcs://a.test:9/a.B"), Ok(Check::Grpc { server, service }));
         assert_eq!(parse("cmd:test -e up"), Ok(Check::Command("test -e up".into())));
         for text in ["", "cmd:", "test -e up", "a.test:80", "udp://a:1", "tcp://a", "http://u:p@a"]

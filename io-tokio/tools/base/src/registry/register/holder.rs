@@ -43,7 +43,8 @@ impl Holder {
     pub(super) fn new(mut link: Link, key: Bytes, value: Bytes, ttl: Duration) -> Self {
         // A member that hangs must leave time to renew the lease at another.
         link.within = link.within.min((ttl / RENEWALS_PER_TTL).max(WITHIN_MIN));
-        let (registration, started) = (Registration::new(ttl), Instant::now());
+        let registration = Registration::new(ttl);
+        let started = Instant::now();
         let ttl = ttl.as_secs().cast_signed();
         Self { link, key, value, ttl, registration, started, has_registered: false, changes: None }
     }
@@ -67,7 +68,8 @@ impl Holder {
             };
             match self.execute(call).await {
                 Err(error) if !self.has_registered && is_mistake(&error) => {
-                    let (key, why) = (self.key.escape_ascii(), self.link.client.reason(&error));
+                    let key = self.key.escape_ascii();
+                    let why = self.link.client.reason(&error);
                     return Failure::new(format!("cannot register {key}: {why}"));
                 }
                 Ok(()) if self.changes.is_none() && matches!(call, Call::Read(_)) => {
@@ -134,7 +136,8 @@ impl Holder {
     }
 
     async fn call(&self, call: Call) -> Result<Outcome, CallError> {
-        let (link, key) = (&self.link, self.key.clone());
+        let link = &self.link;
+        let key = self.key.clone();
         Ok(match call {
             Call::Grant => {
                 let request = LeaseGrantRequest { ttl: self.ttl, id: 0 };

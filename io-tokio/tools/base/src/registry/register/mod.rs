@@ -150,7 +150,8 @@ impl Arguments {
         dialer: &Dialer,
         healthy: &watch::Sender<bool>,
     ) {
-        let (mut health, mut logged) = (Health::new(self.rise.get(), self.fall.get()), None);
+        let mut health = Health::new(self.rise.get(), self.fall.get());
+        let mut logged = None;
         healthy.send_replace(checks.is_empty());
         while !checks.is_empty() {
             let results =

@@ -44,7 +44,8 @@ impl Health {
     pub(crate) fn handle(&mut self, has_passed: bool) -> Option<bool> {
         self.against = if has_passed == self.is_healthy { 0 } else { self.against + 1 };
         (self.against == if has_passed { self.rise } else { self.fall }).then(|| {
-            (self.is_healthy, self.against) = (has_passed, 0);
+            self.is_healthy = has_passed;
+            self.against = 0;
             has_passed
         })
     }
@@ -126,7 +127,8 @@ impl Registration {
 
     pub(crate) fn set_wanted(&mut self, is_wanted: bool) {
         if is_wanted != self.is_wanted {
-            (self.is_wanted, self.due) = (is_wanted, Duration::ZERO);
+            self.is_wanted = is_wanted;
+            self.due = Duration::ZERO;
         }
     }
 
@@ -156,7 +158,8 @@ impl Registration {
                 }
             }
             (Call::Read(lease) | Call::Put { lease, .. }, Outcome::Done) => {
-                (self.written, self.is_standby) = (Some(lease), false);
+                self.written = Some(lease);
+                self.is_standby = false;
                 (self.round, Call::Renew(lease))
             }
             (Call::Delete(lease), Outcome::Done) => {
@@ -172,7 +175,9 @@ impl Registration {
                 _,
             ) => (RETRY_INTERVAL, Call::Renew(lease)),
         };
-        (self.handled, self.due, self.next) = (now, now + pause, next);
+        self.handled = now;
+        self.due = now + pause;
+        self.next = next;
     }
 }
 

@@ -65,7 +65,8 @@ async fn run(socket: &str, words: &[OsString]) -> io::Result<()> {
     let group = Pid::from_child(&child::command(words)?.process_group(0).as_std_mut().spawn()?);
     let mut command = Some(group);
     // The signal of the present step, once the command is to stop.
-    let (mut stop, mut step) = (None, pin!(stop_next(command, Signal::TERM)));
+    let mut stop = None;
+    let mut step = pin!(stop_next(command, Signal::TERM));
     while let Ok(ended) = wait(WaitOptions::NOHANG) {
         match ended {
             Some((process, status)) if Some(process) == command => {

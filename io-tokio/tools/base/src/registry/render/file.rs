@@ -239,7 +239,8 @@ fn overwrite(path: &Path, mut text: Vec<u8>) -> io::Result<()> {
         return Ok(());
     }
     let file = File::options().write(true).open(path)?;
-    let (bytes, old_bytes) = (text.len(), file.metadata()?.len() as usize);
+    let bytes = text.len();
+    let old_bytes = file.metadata()?.len() as usize;
     // A full disk must fail before the first byte has changed.
     reserve_space(&file, bytes.max(1) as u64)?;
     // Until the file is cut, a reader finds empty lines in place of the rest of the old text.
@@ -253,7 +254,8 @@ fn overwrite(path: &Path, mut text: Vec<u8>) -> io::Result<()> {
 fn copy_attributes(old: &File, new: &File) -> io::Result<()> {
     let metadata = old.metadata()?;
     fchown(new, Some(metadata.uid()), Some(metadata.gid()))?;
-    let (wanted, inherited) = (attributes(old)?, attributes(new)?);
+    let wanted = attributes(old)?;
+    let inherited = attributes(new)?;
     for name in inherited.keys().filter(|name| !wanted.contains_key(*name)) {
         fremovexattr(new, &name[..])?;
     }
@@ -265,7 +267,8 @@ fn copy_attributes(old: &File, new: &File) -> io::Result<()> {
 }
 
 fn attributes(file: &File) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
-    let (mut names, mut value) = (vec![0_u8; ATTRIBUTE_BYTES_MAX], vec![0; ATTRIBUTE_BYTES_MAX]);
+    let mut names = vec![0_u8; ATTRIBUTE_BYTES_MAX];
+    let mut value = vec![0; ATTRIBUTE_BYTES_MAX];
     let bytes = match flistxattr(file, &mut names[..]) {
         Err(Errno::OPNOTSUPP) => 0,
         listed => listed?,

@@ -117,7 +117,8 @@ async fn follow(
 ) -> Result<(), Failure> {
     let mut ended = signals::ended()?;
     let mut hangup = signal(SignalKind::hangup()).map_err(|it| Failure::new(it.to_string()))?;
-    let (mut due, mut logged) = (Some(Instant::now()), String::new());
+    let mut due = Some(Instant::now());
+    let mut logged = String::new();
     let mut version = 0;
     loop {
         let next = async {

@@ -61,7 +61,8 @@ impl Journals {
     /// Creates or opens the journals, and waits for other processes that hold them.
     pub(super) async fn lock(paths: &[PathBuf], within: Duration) -> Result<Self, String> {
         // With one order for all, no two processes wait for each other.
-        let (mut sorted, mut all) = (Vec::from_iter(paths), Self(Vec::new()));
+        let mut sorted = Vec::from_iter(paths);
+        let mut all = Self(Vec::new());
         sorted.sort();
         for path in sorted {
             match Journal::lock(path, within).await {

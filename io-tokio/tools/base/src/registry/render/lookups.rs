@@ -109,7 +109,8 @@ impl Context {
 
     fn keys(&self, prefix: &str) -> Result<Value, Error> {
         self.require(KeyRange { start: prefix.to_owned().into(), is_prefix: true })?;
-        let (registry, mut values) = (self.registries.local(), BTreeMap::new());
+        let registry = self.registries.local();
+        let mut values = BTreeMap::new();
         for (key, value) in registry.values(prefix.as_bytes()) {
             if let (Ok(name), Ok(text)) =
                 (str::from_utf8(&key[prefix.len()..]), str::from_utf8(value))

@@ -78,7 +78,8 @@ impl Arguments {
         let is_template = |path: &PathBuf| endings.contains(&path.extension());
         let mut seen = Vec::new();
         for (template, file) in templates.iter().zip(&files) {
-            let (name, path) = (file.display(), file::resolve(file));
+            let name = file.display();
+            let path = file::resolve(file);
             if templates.iter().any(|template| file::resolve(template) == path) {
                 return Err(format!("the file {name} would replace its template; name another"));
             } else if is_template(file) && (is_template(template) || files.len() > 1) {

@@ -151,7 +151,8 @@ impl<'a> Output<'a> {
         journals: &Journals,
         attempt: &mut Attempt,
     ) -> Result<(), String> {
-        let (began, changes) = (Instant::now(), self.changes(texts)?);
+        let began = Instant::now();
+        let changes = self.changes(texts)?;
         let new = self.check(&changes).await?;
         attempt.check_time = began.elapsed();
         let prepare = |it: &Change<'_>| OldFile::prepare(&self.targets[it.at], it.old.as_deref());
@@ -167,7 +168,8 @@ impl<'a> Output<'a> {
         let mut reloaded = 0;
         let mut outcome =
             changes.iter().zip(new).enumerate().try_for_each(|(at, (change, new))| {
-                let (file, is_in_place) = (change.target.name.display(), new.is_in_place);
+                let file = change.target.name.display();
+                let is_in_place = new.is_in_place;
                 new.install().map_err(|error| {
                     // A failed rename has changed nothing, and the later files are untouched.
                     old.truncate(at + usize::from(is_in_place));
@@ -267,7 +269,8 @@ impl<'a> Output<'a> {
         if !journals.was_left() {
             return Ok(journals);
         }
-        let (entries, mut old) = (journals.load()?, Vec::new());
+        let entries = journals.load()?;
+        let mut old = Vec::new();
         for (target, entry) in self.targets.iter().zip(&entries) {
             let Some(entry) = entry else { continue };
             let content = target.read().map_err(|error| target.error(&error))?;

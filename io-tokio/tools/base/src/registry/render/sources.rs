@@ -107,7 +107,8 @@ fn read_complete(path: &Path) -> Content {
     };
     let mut was_open = false;
     for _ in 0..READS_MAX {
-        let (content, is_recent) = (read(path), is_recent() == Some(true));
+        let content = read(path);
+        let is_recent = is_recent() == Some(true);
         if !(is_recent && has_writer(path)) && read(path) == content {
             if was_open && !is_recent {
                 warn!(template = %path.display(), "the template is still open, but does not grow");

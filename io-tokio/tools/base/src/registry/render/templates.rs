@@ -44,8 +44,9 @@ impl Templates {
             for (name, value) in &self.variables {
                 environment.add_global(name.clone(), value);
             }
-            let (sources, files, folder) =
-                (self.sources.clone(), self.files.clone(), folder_of(path));
+            let sources = self.sources.clone();
+            let files = self.files.clone();
+            let folder = folder_of(path);
             environment.set_loader(move |name| include(&sources, &files, &folder, name));
             environment.render_named_str(&path.to_string_lossy(), &source, ()).map_err(innermost)
         };

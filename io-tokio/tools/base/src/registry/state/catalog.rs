@@ -69,7 +69,8 @@ impl Catalog {
                 let host = Host::Name(instance.name.without_labels(instance.target_strip));
                 let pointer = Instance::new(name.clone(), Some(Address { host, port: 0 }));
                 // A host keeps its name during maintenance.
-                let (instance, is_in_maintenance) = (Arc::new(pointer), false);
+                let instance = Arc::new(pointer);
+                let is_in_maintenance = false;
                 let pointer = Slot { instance, is_in_maintenance, is_implied: true, ..slot };
                 self.slots.insert((name, key.clone()), pointer);
             }

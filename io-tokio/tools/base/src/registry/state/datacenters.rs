@@ -61,7 +61,8 @@ pub(crate) fn list_served(all: &[impl Deref<Target = Registry>], name: &Name) ->
 
 /// All instances at and below a name: also those in maintenance, and in other data centres.
 pub(crate) fn list_all(all: &[impl Deref<Target = Registry>], name: &Name) -> Vec<Listed> {
-    let (mut instances, mut chosen) = (Vec::new(), None::<(Name, usize)>);
+    let mut instances = Vec::new();
+    let mut chosen = None::<(Name, usize)>;
     for (position, registry) in all.iter().enumerate() {
         for slot in registry.catalog.within(name) {
             let Some(listed) = listed(registry, slot) else { continue };

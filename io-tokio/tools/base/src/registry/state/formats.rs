@@ -149,7 +149,8 @@ impl Source {
 }
 
 fn skydns(name: Name, fields: &Fields) -> Result<Vec<Instance>, String> {
-    let (host, text) = (fields.text("host")?, fields.text("text")?);
+    let host = fields.text("host")?;
+    let text = fields.text("text")?;
     let mut address: Option<Address> = (!host.is_empty()).then(|| host.parse()).transpose()?;
     if address.is_none() && text.is_empty() {
         return Err("it has neither a host nor a text".into());

@@ -111,7 +111,8 @@ impl Registry {
         if self.preservation.policy.duration.is_zero() {
             return Vec::new();
         }
-        let (after, mut due) = (self.checked.take(), Vec::new());
+        let after = self.checked.take();
+        let mut due = Vec::new();
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         for (count, (key, entry)) in (1..).zip(self.keys.range((from, Bound::Unbounded))) {
             let is_due = entry.alive_until.is_zero()

@@ -88,7 +88,8 @@ impl Entry {
     }
 
     fn key_value(&self, key: &Bytes) -> KeyValue {
-        let (key, value) = (key.clone(), self.value.clone());
+        let key = key.clone();
+        let value = self.value.clone();
         KeyValue { key, value, lease: self.lease, ..KeyValue::default() }
     }
 }
@@ -267,12 +268,15 @@ impl Registry {
         };
         let why = parsed.as_ref().err().cloned();
         let instances = parsed.into_iter().flatten().map(Arc::new).collect();
-        let (value, lease, is_bad) = (value.clone(), *lease, why.is_some());
+        let value = value.clone();
+        let lease = *lease;
+        let is_bad = why.is_some();
         (Entry { value, lease, instances, is_bad, ..Entry::default() }, why)
     }
 
     fn put(&mut self, now: Duration, kv: &KeyValue) {
-        let (key, old) = (&kv.key, self.take(&kv.key));
+        let key = &kv.key;
+        let old = self.take(&kv.key);
         let (mut entry, why) = self.parse(kv);
         if let Some(why) = why.filter(|_| old.as_ref().is_none_or(|old| old.value != kv.value)) {
             self.notices.push(Notice::BadValue { key: key.clone(), why });

@@ -262,7 +262,10 @@ impl Preservation {
         let counted = counted.map(|it| (it.entry.arrived, it.loss));
         let verdict = Verdict::new(self.policy, catalog.within(name), counted);
         let is_enough = self.keys.len() >= self.policy.count_min;
-        let (mut kept, mut dropped, mut has_changed, mut over) = (0, 0, false, Vec::new());
+        let mut kept = 0;
+        let mut dropped = 0;
+        let mut has_changed = false;
+        let mut over = Vec::new();
         for (key, it) in &mut service.missing {
             let is_kept =
                 is_enough && counts(it, catalog) && verdict.keeps(it.entry.arrived, it.loss);

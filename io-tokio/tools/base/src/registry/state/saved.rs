@@ -68,7 +68,8 @@ impl Registry {
         let latest = now.saturating_add(self.preservation.policy.duration);
         for lost in preserved.into_iter().map(older).chain(missing) {
             let [since, until] = [lost.since, lost.until].map(Duration::from_secs);
-            let (since, until) = (since.min(now), until.min(latest));
+            let since = since.min(now);
+            let until = until.min(latest);
             let loss = Loss { since, until, is_certain: lost.is_certain };
             let (entry, _) = self.parse(&lost.kv);
             self.preservation.handle_departure(lost.kv.key, entry, Some(loss), &mut self.catalog);

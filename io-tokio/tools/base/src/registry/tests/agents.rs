@@ -17,7 +17,8 @@ impl World {
         let Some((_, call)) = agent.registration.poll().filter(|it| it.0 <= self.now) else {
             return;
         };
-        let (key, arrives) = (agent.key.clone(), !agent.is_cut && !self.rng.random_bool(self.loss));
+        let key = agent.key.clone();
+        let arrives = !agent.is_cut && !self.rng.random_bool(self.loss);
         let outcome = arrives.then(|| self.execute(key, call));
         let outcome =
             outcome.filter(|_| !self.rng.random_bool(self.loss)).unwrap_or(Outcome::Failed);
@@ -96,7 +97,8 @@ fn successor_keeps_the_key_and_its_predecessor_returns_without_a_gap() {
 #[test]
 fn two_processes_agree_on_one_holder_after_any_faults() {
     for seed in 0..SEEDS {
-        let (mut world, mut backup) = (World::new(seed), super::Store::default());
+        let mut world = World::new(seed);
+        let mut backup = super::Store::default();
         let key = start_successor(&mut world);
         world.run(TTL * 10, |world| world.inject(&mut backup));
         world.heal();

@@ -78,8 +78,8 @@ impl World {
         let services = world.rng.random_range(1..=count);
         for number in 0..count {
             let service = format!("s{}", world.rng.random_range(0..services));
-            let (key, service) =
-                (format!("/skydns/{service}/{number}").into(), service.parse().unwrap());
+            let key = format!("/skydns/{service}/{number}").into();
+            let service = service.parse().unwrap();
             let registration = Registration::new(TTL);
             world.agents.push(Agent {
                 key,
@@ -129,7 +129,8 @@ impl World {
 
     fn step_reader(&mut self) {
         if self.is_reader_cut {
-            (self.watched, self.sight) = (None, Sight::Late);
+            self.watched = None;
+            self.sight = Sight::Late;
             return self.registry.handle_time(self.now);
         }
         // A watch may deliver each revision alone.
@@ -152,7 +153,8 @@ impl World {
     fn restart_reader(&mut self) {
         let saved = std::mem::replace(&mut self.registry, registry()).save();
         self.registry.load(self.now, saved);
-        (self.watched, self.sight) = (None, Sight::Unseen);
+        self.watched = None;
+        self.sight = Sight::Unseen;
     }
 
     fn answered(&self) -> BTreeSet<Bytes> {
@@ -170,7 +172,8 @@ impl World {
     }
 
     fn heal(&mut self) {
-        (self.loss, self.is_reader_cut) = (0.0, false);
+        self.loss = 0.0;
+        self.is_reader_cut = false;
         self.agents.iter_mut().for_each(|agent| agent.is_cut = false);
     }
 
@@ -189,7 +192,9 @@ impl World {
             15 => self.loss = self.rng.random_range(0.0..0.6),
             16 => *backup = self.store.clone(),
             17 => {
-                (self.store, self.watched, self.sight) = (backup.clone(), None, Sight::Late);
+                self.store = backup.clone();
+                self.watched = None;
+                self.sight = Sight::Late;
                 self.store.leases.values_mut().for_each(|end| *end = self.now + TTL);
             }
             _ => {}
@@ -200,7 +205,8 @@ impl World {
 #[test]
 fn healthy_instances_return_after_any_faults_and_others_leave() {
     for seed in 0..SEEDS {
-        let (mut world, mut backup) = (World::new(seed), Store::default());
+        let mut world = World::new(seed);
+        let mut backup = Store::default();
         world.run(TTL * 10, |world| world.inject(&mut backup));
         world.heal();
         world.run(TTL / 2, |_| {});
@@ -262,7 +268,8 @@ fn no_dead_instance_is_answered_while_enough_live() {
                 6 => world.heal(),
                 _ => {}
             }
-            let (stored, answered) = (world.stored(), world.answered());
+            let stored = world.stored();
+            let answered = world.answered();
             for dead in world.agents.iter().filter(|it| !stored.contains(&it.key)) {
                 let peers = world.agents.iter().filter(|it| it.service == dead.service);
                 if 2 * peers.clone().filter(|it| stored.contains(&it.key)).count() >= peers.count()
@@ -282,7 +289,8 @@ fn keys_that_vanish_while_the_reader_is_stopped_are_not_answered() {
         let mut world = World::new(seed);
         world.is_reader_cut = true;
         for agent in &mut world.agents {
-            (agent.is_healthy, agent.is_cut) = (world.rng.random_bool(0.3), world.rng.random());
+            agent.is_healthy = world.rng.random_bool(0.3);
+            agent.is_cut = world.rng.random();
         }
         world.run(TTL * 2, |_| {});
         world.is_reader_cut = false;

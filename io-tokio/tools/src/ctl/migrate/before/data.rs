@@ -119,7 +119,8 @@ pub(super) fn space(member: &Seen, local: &Local) -> Row {
     let Some(disk) = database.and_then(|path| rustix::fs::statvfs(&path).ok()) else {
         return Row::same("space", "not measured").then("see that a copy of the data fits");
     };
-    let (free, total) = (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize);
+    let free = disk.f_bavail * disk.f_frsize;
+    let total = disk.f_blocks * disk.f_frsize;
     let bytes_in_use = member.status.as_ref().map_or(0, |status| status.bytes_in_use);
     // With less than its reserve, the new member would refuse writes.
     let needed = bytes_in_use + LOG_BYTES + RESERVE_BYTES.min(total / 4);

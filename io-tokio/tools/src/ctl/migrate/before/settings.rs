@@ -44,7 +44,8 @@ pub(super) fn advertised(member: &Seen, settings: &Settings) -> Vec<Row> {
             return None;
         }
         let planned: Vec<String> = planned.iter().map(Url::to_string).collect();
-        let (listed, planned) = (listed.join(","), planned.join(","));
+        let listed = listed.join(",");
+        let planned = planned.join(",");
         let finding = format!("the cluster knows it at {listed}, but Quorate would name {planned}");
         Some(Row::same("URLs", finding).then(format!("set --{flag}={listed}")))
     };
@@ -81,7 +82,8 @@ pub(super) async fn certificates(survey: &Survey, settings: &Settings) -> Row {
 /// Returns the keys for other members, unless they are made at the start.
 fn open_keys(settings: &Settings) -> Result<Option<Keyring>, String> {
     Tokens::open(&settings.token_kind)?;
-    let (client, peer) = (&settings.client_security, &settings.peer_security);
+    let client = &settings.client_security;
+    let peer = &settings.peer_security;
     // Opening would write the files of --auto-tls.
     if client.can_serve() && client.self_made.is_none() {
         Keyring::open("client", client.clone())?;

@@ -46,7 +46,9 @@ pub(super) async fn pass(
     let (breaking, mut broken) = mpsc::channel(1);
     let caller = store.clone();
     let requests = requests.then(move |request: Bytes| {
-        let (proxy, store, breaking) = (proxy.clone(), caller.clone(), breaking.clone());
+        let proxy = proxy.clone();
+        let store = caller.clone();
+        let breaking = breaking.clone();
         async move {
             let lease = LeaseKeepAliveRequest::decode(request.clone()).unwrap_or_default().id;
             let due = proxy.record().on_renewal(lease, proxy.now());
@@ -76,7 +78,8 @@ pub(super) async fn pass(
 /// Ends a lease. That goes on if the caller gives up, so that no command stays paused.
 pub(super) async fn end(proxy: &Arc<Proxy>, store: &Store, lease: i64, fault: Fault) {
     let (done, is_done) = oneshot::channel::<()>();
-    let (own, store) = (proxy.clone(), store.clone());
+    let own = proxy.clone();
+    let store = store.clone();
     proxy.spawn(async move {
         let ended = match own.lease_end {
             LeaseEnd::Revoke => store.revoke(lease).await.map_err(|it| it.message().to_owned()),

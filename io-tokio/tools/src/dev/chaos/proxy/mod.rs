@@ -118,7 +118,8 @@ impl Proxy {
     }
 
     async fn accept(self: Arc<Self>, listener: TcpListener) {
-        let (for_grpc, for_json) = (self.clone(), self.clone());
+        let for_grpc = self.clone();
+        let for_json = self.clone();
         let grpc = service_fn(move |request: Request<Incoming>| {
             let answer = calls::answer(for_grpc.clone(), request.map(Body::new));
             async { Ok::<_, Infallible>(answer.await) }

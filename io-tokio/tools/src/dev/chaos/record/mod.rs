@@ -303,7 +303,8 @@ fn method(path: &str) -> &str {
 }
 
 fn describe_call(path: &str, effects: &Effects) -> String {
-    let (method, revision) = (method(path), effects.revision);
+    let method = method(path);
+    let revision = effects.revision;
     match (effects.writes.first(), effects.reads.first()) {
         (Some(key), _) => format!("{method} changes {} at revision {revision}", printable(key)),
         (None, Some((range, _))) => {

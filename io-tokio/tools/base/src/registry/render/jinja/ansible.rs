@@ -30,7 +30,8 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         Ok(pairs(map)?.into_iter().map(item).collect::<Value>())
     });
     add_filter(environment, "items2dict", names, |_, items, [key, value]| {
-        let (key, value) = (text_or(&key, "key"), text_or(&value, "value"));
+        let key = text_or(&key, "key");
+        let value = text_or(&value, "value");
         let pair = |item: Value| match (item.get_attr(&key)?, item.get_attr(&value)?) {
             pair if !pair.0.is_undefined() && !pair.1.is_undefined() => Ok(pair),
             _ => Err(invalid(format!("each item needs {key:?} and {value:?}"))),

@@ -118,7 +118,8 @@ fn int(
     value: &Value,
     [default, base]: [Value; 2],
 ) -> Result<Value, Error> {
-    let (value, base) = (without_spacing(value), given(&base).cloned().map(u32::try_from));
+    let value = without_spacing(value);
+    let base = given(&base).cloned().map(u32::try_from);
     let is_too_large = |it: f64| it.is_nan() || it.abs() >= i128::MAX as f64;
     let is_endless = value.to_string().parse().is_ok_and(is_too_large);
     let none = Kwargs::from_iter::<[(&str, Value); 0]>([]);

@@ -82,7 +82,8 @@ fn one_line(value: &Json) -> String {
 
 /// Writes JSON with the spaces of Python's `json.dumps`.
 fn python_json(value: &impl serde::Serialize, indent: &Value) -> Result<String, Error> {
-    let (spaces, mut bytes) = (padding(" ", count_or(indent, 0)?)?, Vec::new());
+    let spaces = padding(" ", count_or(indent, 0)?)?;
+    let mut bytes = Vec::new();
     let formatter = PrettyFormatter::with_indent(spaces.as_bytes());
     let written = value.serialize(&mut Serializer::with_formatter(&mut bytes, formatter));
     written.map_err(|error| invalid(error.to_string()))?;
@@ -124,7 +125,8 @@ fn yaml_lines(value: &Json, indent: usize) -> Vec<String> {
         }
         Json::Object(map) if !map.is_empty() => {
             for (key, item) in map {
-                let (key, inner) = (yaml_text(key), yaml_lines(item, indent));
+                let key = yaml_text(key);
+                let inner = yaml_lines(item, indent);
                 let width = match item {
                     Json::Array(items) if !items.is_empty() => 0,
                     Json::Object(map) if !map.is_empty() => indent,

@@ -60,7 +60,8 @@ fn call_on_text(text: &str, method: &str, args: &[Value]) -> Result<Option<Value
         }
         "ljust" | "rjust" | "center" | "zfill" => {
             let (width, fill): (usize, Option<&str>) = from_args(args)?;
-            let (room, fill) = (width.saturating_sub(text.chars().count()), fill.unwrap_or(" "));
+            let room = width.saturating_sub(text.chars().count());
+            let fill = fill.unwrap_or(" ");
             let (sign, digits) = text.split_at(usize::from(text.starts_with(['+', '-'])));
             let left = match method {
                 "zfill" => return Ok(Some([sign, &padding("0", room)?, digits].concat().into())),

@@ -64,7 +64,8 @@ pub(super) fn is_ordered(a: &Value, operator: &str, b: &Value) -> Result<bool, E
     if a.is_undefined() || b.is_undefined() {
         return Err(ErrorKind::UndefinedError.into());
     } else if class(a) != class(b) {
-        let (a, b) = (a.kind(), b.kind());
+        let a = a.kind();
+        let b = b.kind();
         return Err(invalid(format!("{operator} cannot compare {a} and {b}; convert with | int")));
     }
     Ok(match operator {
@@ -86,7 +87,8 @@ pub(in super::super) fn rewrite(name: &str, source: &str) -> Result<String, Erro
     rewriter.walk(&tree)?;
     // The sort is stable, so an outer call begins before an inner one.
     rewriter.edits.sort_by_key(|(range, _)| (range.start, range.end));
-    let (mut text, mut copied) = (String::new(), 0);
+    let mut text = String::new();
+    let mut copied = 0;
     for (range, new) in &rewriter.edits {
         text.extend([&source[copied..range.start], new]);
         copied = range.end;
@@ -120,7 +122,8 @@ impl Rewriter<'_> {
 
     fn edit(&mut self, kind: &str, fields: &Value, span: &Value) -> Result<(), Error> {
         let offset = |name| u32::try_from(span.get_attr(name)?);
-        let (start, end) = (offset("start_offset")?, offset("end_offset")?);
+        let start = offset("start_offset")?;
+        let end = offset("end_offset")?;
         let first = self.tokens.partition_point(|(_, span)| span.start_offset < start);
         let end = self.tokens.partition_point(|(_, span)| span.start_offset < end);
         let operator = |fields: &Value| fields.get_attr("op").unwrap_or_default().to_string();
@@ -163,7 +166,8 @@ impl Rewriter<'_> {
         let range = |span: &Span| span.start_offset as usize..span.end_offset as usize;
         let tokens = &self.tokens[tokens];
         let (Some((_, first)), Some((_, last))) = (tokens.first(), tokens.last()) else { return };
-        let (start, end) = (range(first).start, range(last).end);
+        let start = range(first).start;
+        let end = range(last).end;
         self.edits.extend([(start..start, format!(" {function}(")), (end..end, ")".into())]);
         let mut depth = 0;
         for (_, span) in tokens {

@@ -66,7 +66,8 @@ fn compile(
     ignorecase: &Value,
     multiline: &Value,
 ) -> Result<(Regex, String), Error> {
-    let (mut source, text) = (required(pattern)?, value.to_string());
+    let mut source = required(pattern)?;
+    let text = value.to_string();
     // Python's `$` also matches before a final newline. Without look-ahead, that can be said only
     // if the text has no other: it is then the end of any line.
     if text.strip_suffix('\n').is_some_and(|line| !line.contains('\n')) {

@@ -46,7 +46,8 @@ impl Test {
     }
 
     fn put(&mut self, key: &str, value: &str, lease: i64) {
-        let (key, value) = (key.to_owned().into(), value.to_owned().into());
+        let key = key.to_owned().into();
+        let value = value.to_owned().into();
         self.apply(vec![Change::Put(KeyValue { key, value, lease, ..KeyValue::default() })]);
     }
 
@@ -240,7 +241,8 @@ fn data_centre_with_live_instances_answers_and_the_local_one_first() {
 
 #[test]
 fn primary_of_another_data_centre_is_not_a_fallback() {
-    let (local, mut remote) = (Test::new("patroni"), Test::new("patroni"));
+    let local = Test::new("patroni");
+    let mut remote = Test::new("patroni");
     remote.put("/service/db/leader", "a", 1);
     remote.put("/service/db/members/a", &member("a", "primary"), 1);
     remote.put("/service/db/members/b", &member("b", "replica"), 2);
