@@ -55,6 +55,7 @@ pages! {
             .replacing("Open <", "```console\n$ curl -s ")
             .replacing("/console/>. ", "/console/\n<!doctype html>\n```\n")
     }
+    concepts "docs/concepts.md" { Setup::default().given(include_str!("given/member.md")) }
     emergency "docs/emergency.md" { joined() }
     undo "docs/undo.md" {
         service()
