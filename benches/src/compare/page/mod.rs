@@ -7,7 +7,7 @@ mod tables;
 use std::fs;
 use std::path::Path;
 
-use self::tables::{HEADLINES, Place, RECOVERIES, TABLES, Table};
+use self::tables::{HEADLINES, NO_RECOVERY, Place, RECOVERIES, TABLES, Table};
 use crate::cli::{Args, Flavour};
 use crate::figure::Metric;
 use crate::row::Row;
@@ -118,37 +118,30 @@ fn table_rows(table: &Table, lines: &[Line]) -> Outcome<Vec<Vec<String>>> {
 }
 
 fn headlines(page: &str, lines: &[Line]) -> Outcome<Vec<Vec<String>>> {
-    let mut rows = vec![["", "Quorate", "etcd", "ZooKeeper"].map(str::to_owned).to_vec()];
+    let mut rows = vec![["Measurement", "Quorate", "etcd"].map(str::to_owned).to_vec()];
+    for &(title, unit, wanted) in HEADLINES {
+        let cell = |server: Flavour| {
+            let figure = find(lines, wanted).and_then(|line| show(line, server));
+            figure.map(|figure| figure + unit).ok_or(format!("no figure of {title}"))
+        };
+        rows.push(vec![title.to_owned(), cell(Flavour::Quorate)?, cell(Flavour::Etcd)?]);
+    }
     for &(title, fault, columns) in RECOVERIES {
         let [Some(quorate), Some(etcd)] = columns.map(|column| recovery(page, fault, column))
         else {
             return Err(format!("{PAGE} has no row for a member that {fault}").into());
         };
-        rows.push([title, quorate, etcd, ""].map(str::to_owned).to_vec());
-    }
-    for &(title, wanted) in HEADLINES {
-        let row = find(lines, wanted).and_then(|line| headline(title, line));
-        rows.push(row.ok_or(format!("no figure of {title}"))?);
+        rows.push(vec![title.to_owned(), quorate, etcd]);
     }
     Ok(rows)
 }
 
-/// The time in a cell of the page's table of applications, without the count of failed calls.
-fn recovery<'a>(page: &'a str, fault: &str, column: usize) -> Option<&'a str> {
+/// The time in a cell of the page's table of applications, in words that need no explanation.
+fn recovery(page: &str, fault: &str, column: usize) -> Option<String> {
     let cells = page.lines().find_map(|line| line.strip_prefix(&format!("| {fault} | ")))?;
-    cells.split(" | ").nth(column)?.split(',').next()
-}
-
-/// The better figure is bold.
-fn headline(title: &str, line: &Line) -> Option<Vec<String>> {
-    let rival = line.row.rival();
-    let column = if rival == Flavour::Zookeeper { 3 } else { 2 };
-    let mut row = vec![title.into(), show(line, Flavour::Quorate)?, String::new(), String::new()];
-    row[column] = show(line, rival)?;
-    let is_ahead = (line.ratio_to(rival)? > 1.0) == (line.metric == Metric::Rate);
-    let better = &mut row[if is_ahead { 1 } else { column }];
-    *better = format!("**{better}**");
-    Some(row)
+    // The count of failed calls follows the comma.
+    let time = cells.split(" | ").nth(column)?.split(',').next()?;
+    Some(if time == "never" { NO_RECOVERY.to_owned() } else { format!("in {time}") })
 }
 
 /// Pages have processor time in microseconds, and latencies in milliseconds.

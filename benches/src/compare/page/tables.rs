@@ -145,26 +145,49 @@ pub(super) const TABLES: &[Table] = &[
 /// Members, row, case and metric of a figure.
 pub(super) type Place = (u8, Row, &'static str, Metric);
 
-/// The README's first rows, which `benches/applications` measures: the title, the row of its table
-/// on the page, and the columns of Quorate and etcd there.
-pub(super) const RECOVERIES: &[(&str, &str, [usize; 2])] = &[
-    ("recovery when a machine is cut off from the others", "is cut off from the others", [0, 2]),
-    ("recovery when a machine vanishes", "vanishes", [0, 2]),
-    ("the same, through the store's gateway", "vanishes", [1, 3]),
-];
-
-/// The README's other rows.
-pub(super) const HEADLINES: &[(&str, Place)] = &[
-    ("pause of writes when the leader's process is killed, ms", (3, Row::Failover, "SIGKILL", Gap)),
-    ("pause of writes when the leader falls silent, ms", (3, Row::Failover, "SIGSTOP", Gap)),
-    ("puts per second, three members", (3, Row::PutManyClients, "put/64", Rate)),
-    ("the same, with a connection for each client", (3, Row::Zookeeper, "put/64", Rate)),
-    ("p99 of one client's puts, three members, ms", (3, Row::Zookeeper, "put/1", P99)),
-    ("linearizable gets per second, one member", (1, Row::Get, "get/64", Rate)),
+/// The README's first rows: the title, the unit that follows each figure, and the figure's place.
+pub(super) const HEADLINES: &[(&str, &str, Place)] = &[
     (
-        "CPU for one client's put, three members with TLS and watchers, us",
+        "Pause of writes when the leader's process is killed",
+        " ms",
+        (3, Row::Failover, "SIGKILL", Gap),
+    ),
+    ("Pause of writes when the leader freezes", " ms", (3, Row::Failover, "SIGSTOP", Gap)),
+    ("Puts per second, from 64 clients", "", (3, Row::PutManyClients, "put/64", Rate)),
+    ("Latency of one client's puts, 99th percentile", " ms", (3, Row::PutOneClient, "put/1", P99)),
+    (
+        "Linearizable gets per second, from 64 clients at a single member",
+        "",
+        (1, Row::Get, "get/64", Rate),
+    ),
+    (
+        "Processor time for one client's put, with TLS and watchers",
+        " µs",
         (3, Row::WatchedPuts, "put/1", Cpu),
     ),
-    ("memory with 1 million keys, MiB", (1, Row::Memory, MILLION_KEYS, RssMib)),
-    ("memory of three members under puts, MiB", (3, Row::PutManyClients, "put/64", RssMib)),
+    (
+        "Memory of a single member with 1 million keys",
+        " MiB",
+        (1, Row::Memory, MILLION_KEYS, RssMib),
+    ),
+    (
+        "Memory of all three members with 100,000 keys, under puts",
+        " MiB",
+        (3, Row::PutManyClients, "put/64", RssMib),
+    ),
 ];
+
+/// The README's last rows, which `benches/applications` measures: the title, the row of its table
+/// on the page, and the columns of Quorate and etcd there.
+pub(super) const RECOVERIES: &[(&str, &str, [usize; 2])] = &[
+    (
+        "etcd's Go client recovers from a member that is cut off",
+        "is cut off from the others",
+        [0, 2],
+    ),
+    ("etcd's Go client recovers from a machine that vanishes", "vanishes", [0, 2]),
+    ("Behind a gateway, it recovers from a machine that vanishes", "vanishes", [1, 3]),
+];
+
+/// The README's text for a client that has not recovered when a run of `benches/applications` ends.
+pub(super) const NO_RECOVERY: &str = "not within 20 s";
