@@ -18,6 +18,8 @@ pub(crate) const PATH: &str = "/quorate/cluster";
 /// The header that says what to do. CORS does not let a web page send it.
 pub(crate) const COMMAND: &str = "quorate-command";
 pub(crate) const PROTOBUF: &str = "application/x-protobuf";
+/// The refusal of a metrics port. Tools of every release recognise it by this text.
+pub(crate) const ON_METRICS_PORT: &str = "this is a metrics port; name a client port";
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 /// Sends a command. The error says why there is no answer.

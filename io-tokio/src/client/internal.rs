@@ -8,6 +8,7 @@ use http::header::CONTENT_TYPE;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use prost::Message as _;
+use quorate_core::error::Refusal;
 use quorate_proto::etcdserverpb::QuorateClusterStatus;
 use tokio::net::TcpStream;
 use tonic::Status;
@@ -16,8 +17,10 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 
 use super::connector::Connector;
-use super::{CallService, Client, Connection, cluster_page};
+use super::{CallError, CallService, Client, Connection, cluster_page};
 use crate::address::{Address, Url};
+use crate::status::parse_refusal;
+use crate::tls;
 use crate::transport::{Dialer, Dialing, SocketSource, Sockets, tcp};
 
 /// The metadata of a caller that repeats a call which a member sends away.
@@ -32,6 +35,21 @@ pub fn set_user_agent(name: &'static str) {
     super::USER_AGENT.get_or_init(|| MetadataValue::from_static(name));
 }
 
+/// The refusal that a server has answered with, if it is one of etcd's.
+pub fn refusal_in(status: &Status) -> Option<Refusal> {
+    parse_refusal(status.message())
+}
+
+impl CallError {
+    /// The refusal that the server has answered with, if it is one of etcd's.
+    pub fn refusal(&self) -> Option<Refusal> {
+        match self {
+            Self::Refused(status) => refusal_in(status),
+            Self::Late => None,
+        }
+    }
+}
+
 /// Why the cluster's page has given no status.
 #[derive(Debug, thiserror::Error)]
 pub enum PageError {
@@ -44,9 +62,26 @@ pub enum PageError {
     /// The handshake or the connection failed.
     #[error("{0}")]
     Broken(String),
+    /// The caller has not logged in, or lacks the permission.
+    #[error("{}: {}", StatusCode::FORBIDDEN, .0)]
+    NeedsLogin(String),
+    /// The endpoint is not a client port.
+    #[error("{}: {}", StatusCode::FORBIDDEN, .0)]
+    WrongPort(String),
     /// It has answered something else.
     #[error("{0}: {1}")]
     Refused(StatusCode, String),
+}
+
+impl PageError {
+    /// Reads an answer that has no status, but a line of text.
+    fn parse(code: StatusCode, line: String) -> Self {
+        match code {
+            StatusCode::FORBIDDEN if parse_refusal(&line).is_some() => Self::NeedsLogin(line),
+            StatusCode::FORBIDDEN if line == cluster_page::ON_METRICS_PORT => Self::WrongPort(line),
+            _ => Self::Refused(code, line),
+        }
+    }
 }
 
 impl Client {
@@ -74,7 +109,7 @@ impl Client {
         if answer.headers().get(CONTENT_TYPE).is_none_or(|kind| kind != cluster_page::PROTOBUF) {
             let text = String::from_utf8_lossy(answer.body());
             let line = text.lines().next().unwrap_or_default();
-            return Err(PageError::Refused(answer.status(), line.to_owned()));
+            return Err(PageError::parse(answer.status(), line.to_owned()));
         }
         let status = QuorateClusterStatus::decode(answer.into_body());
         status.map_err(|error| PageError::Broken(error.to_string()))
@@ -82,7 +117,7 @@ impl Client {
 
     /// Finds out why a request has failed.
     async fn diagnose(&self, url: Url, why: String) -> PageError {
-        if why.contains("has another secret") {
+        if tls::blames_other_secret(&why) {
             return PageError::OtherSecret(why);
         }
         let advice = match url.is_secure {

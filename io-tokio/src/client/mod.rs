@@ -36,6 +36,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use quorate_core::error::Refusal;
 use quorate_proto::etcdserverpb::AuthenticateRequest;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
@@ -52,8 +53,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::status::message_status;
-use crate::status::{REPEATS, SENT_AWAY};
+use crate::status::{REPEATS, SENT_AWAY, message_status, parse_refusal};
 use crate::{logging, version};
 use body_error::KeepBodyError;
 use connector::{Connector, Endpoint};
@@ -64,8 +64,6 @@ use rotation::{PAUSE_MAX, PAUSE_MIN, Rotation};
 const ATTEMPTS_MAX: u32 = 100;
 /// Pause between two attempts.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(25);
-/// The refusal of a learner.
-const LEARNER: &str = "etcdserver: rpc not supported for learner";
 /// Default limit of a request's size.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Default limit of an answer's size.
@@ -433,7 +431,7 @@ impl Client {
                     Ok(answer) => return Ok(answer),
                     Err(status) => status,
                 };
-                learners += usize::from(status.message() == LEARNER);
+                learners += usize::from(is_from_learner(&status));
                 if !self.move_on(serial, &status) || learners == self.places.len() {
                     return Err(plain(status));
                 }
@@ -447,7 +445,7 @@ impl Client {
     /// was not executed, and may succeed on the next connection.
     fn move_on(&self, serial: u64, status: &Status) -> bool {
         let has_alternative = self.places.len() > 1;
-        let is_refused = [LEARNER, SENT_AWAY].contains(&status.message());
+        let is_refused = is_from_learner(status) || status.message() == SENT_AWAY;
         let is_unavailable = is_refused || status.code() == Code::Unavailable;
         if is_broken(status) || has_alternative && is_unavailable {
             self.rotation.leave(serial);
@@ -458,7 +456,7 @@ impl Client {
     /// Moves on to the next endpoint, if there is one and this is a learner's refusal. Returns
     /// whether it did.
     pub async fn leave_learner(&self, status: &Status) -> bool {
-        let leaves = self.places.len() > 1 && status.message() == LEARNER;
+        let leaves = self.places.len() > 1 && is_from_learner(status);
         if leaves {
             self.hang_up().await;
         }
@@ -524,7 +522,7 @@ impl Client {
             Ok(answer) => self
                 .keep_token(&answer.into_inner().token)
                 .map_err(|error| CallError::Refused(Status::internal(error.to_string()))),
-            Err(status) if status.message() == "etcdserver: authentication is not enabled" => {
+            Err(status) if parse_refusal(status.message()) == Some(Refusal::AuthNotEnabled) => {
                 self.token.store(None);
                 Ok(())
             }
@@ -558,9 +556,12 @@ pub fn plain(status: Status) -> Status {
 /// Whether the server no longer accepts the token.
 fn is_stale(status: &Status) -> bool {
     matches!(
-        status.message(),
-        "etcdserver: invalid auth token"
-            | "etcdserver: revision of auth store is old"
-            | "etcdserver: user name is empty"
+        parse_refusal(status.message()),
+        Some(Refusal::InvalidAuthToken | Refusal::AuthOldRevision | Refusal::UserEmpty)
     )
+}
+
+/// Whether a learner has refused a call that only voters serve.
+fn is_from_learner(status: &Status) -> bool {
+    parse_refusal(status.message()) == Some(Refusal::NotSupportedForLearner)
 }

@@ -20,7 +20,7 @@ use tonic::{Code, Status};
 use super::checks::Check;
 use super::pages::{Page, PageKind, Surface, TEXT, error_page, find, page};
 use crate::backup::{Addresses, BackupSettings};
-use crate::client::cluster_page::{COMMAND, PROTOBUF};
+use crate::client::cluster_page::{COMMAND, ON_METRICS_PORT, PROTOBUF};
 use crate::grpc::{Recovery, ServiceContext, own_limits};
 use crate::metrics::{self, Metrics};
 use crate::mutex::Mutex;
@@ -139,9 +139,7 @@ impl MachinePages {
         let call = tonic::Request::from_http(request);
         let recovery = &self.progress.recovery;
         let answer = match (surface, command.as_str(), self.context.get()) {
-            (Surface::Metrics, ..) => {
-                Err(Status::permission_denied("this is a metrics port; name a client port"))
-            }
+            (Surface::Metrics, ..) => Err(Status::permission_denied(ON_METRICS_PORT)),
             (_, "status", None) => return Ok(self.status()),
             (_, _, None) => Err(Status::unavailable("this machine has not opened any data")),
             (Surface::Peer, _, Some(context)) => {

@@ -33,12 +33,21 @@ macro_rules! table {
             }
         }
 
-        /// Returns the refusal from which a status was made, if it was.
-        pub(crate) fn refusal_of(status: &Status) -> Option<Refusal> {
-            let mut all = [$(Refusal::$refusal,)* $(Refusal::$bare,)*].into_iter();
-            all.find(|refusal| code_and_text(*refusal) == (status.code(), status.message()))
+        /// Returns the refusal that has this text. etcd's protocol has no other name for an error,
+        /// so a client turns the text into a type here, and decides by that.
+        pub(crate) fn parse_refusal(text: &str) -> Option<Refusal> {
+            match text {
+                $(concat!("etcdserver: ", $text) => Some(Refusal::$refusal),)*
+                $($whole_text => Some(Refusal::$bare),)*
+                _ => None,
+            }
         }
     };
+}
+
+/// Returns the refusal from which a status was made, if it was.
+pub(crate) fn refusal_of(status: &Status) -> Option<Refusal> {
+    parse_refusal(status.message()).filter(|refusal| code_and_text(*refusal).0 == status.code())
 }
 
 table! {

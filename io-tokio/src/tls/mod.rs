@@ -45,6 +45,8 @@ pub use keyring::{Keyring, LOOK_INTERVAL};
 pub use material::Material;
 pub use names::{check_address, common_name, common_name_in};
 pub use protocol::{Protocol, Version};
+#[cfg(feature = "internal")]
+pub(crate) use reason::blames_other_secret;
 pub use reason::explain;
 pub(crate) use reason::is_plain_text;
 pub use secret::{IssuedFiles, SecretFile};

@@ -46,6 +46,15 @@ pub(crate) fn is_plain_text(error: &io::Error) -> bool {
     matches!(inner, Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)))
 }
 
+const OTHER_SECRET: &str = "has another secret";
+
+/// Whether [`of_secret`] has found another secret. The released error of a dialer holds only the
+/// explanation, so the module that words it also recognises it.
+#[cfg(feature = "internal")]
+pub(crate) fn blames_other_secret(explanation: &str) -> bool {
+    explanation.contains(OTHER_SECRET)
+}
+
 /// Describes the failures that have another remedy if this side has a secret.
 pub(super) fn of_secret(
     error: &io::Error,
@@ -54,16 +63,16 @@ pub(super) fn of_secret(
 ) -> Option<String> {
     let what = match error.get_ref()?.downcast_ref::<Error>()? {
         Error::InvalidCertificate(CertificateError::UnknownIssuer)
-        | Error::AlertReceived(AlertDescription::UnknownCA) => "has another secret, or none",
-        Error::NoCertificatesPresented => "has no certificate",
+        | Error::AlertReceived(AlertDescription::UnknownCA) => format!("{OTHER_SECRET}, or none"),
+        Error::NoCertificatesPresented => "has no certificate".to_owned(),
         _ => return None,
     };
     let what = match super::shown_secret::fingerprint() {
         Some(shown) if fingerprints.contains(&shown) => {
             "has the same secret, but this is the wrong one of its ports".to_owned()
         }
-        Some(shown) => format!("has another secret, {shown}"),
-        None => what.to_owned(),
+        Some(shown) => format!("{OTHER_SECRET}, {shown}"),
+        None => what,
     };
     let remedy = match derived.holder {
         Holder::ClientPort(_) => "give the client the files of `quorate secret issue`",

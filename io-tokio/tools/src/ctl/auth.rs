@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::{
 };
 
 use super::print::{Printing as _, Summarized};
-use crate::client::{CallError, Calls as _, Client, Refusal, Session, text_of};
+use crate::client::{CallError, Calls as _, Client, Refusal, Session};
 use crate::command_line::flags::Operands;
 use crate::command_line::{self, Failure};
 
@@ -58,7 +58,7 @@ pub(super) async fn run(command: Arguments, session: &Session) -> Result<(), Fai
 /// Turns authentication on. Grants the role `root` to the user `root` first, if it lacks it.
 async fn enable(client: &Client) -> Result<(), CallError> {
     let mut answer = client.send(None, &AuthEnableRequest {}).await;
-    while answer.as_ref().is_err_and(|it| it.is(text_of(Refusal::RootRoleNotExist))) {
+    while answer.as_ref().is_err_and(|error| error.refusal() == Some(Refusal::RootRoleNotExist)) {
         let role = || "root".to_owned();
         client.send(None, &AuthRoleAddRequest { name: role() }).await?;
         client.send(None, &AuthUserGrantRoleRequest { user: role(), role: role() }).await?;

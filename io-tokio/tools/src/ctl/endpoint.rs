@@ -13,7 +13,7 @@ use quorate_proto::etcdserverpb::{
 
 use super::print::{Health, Healths, Printing as _, Replies, Summarized};
 use super::save;
-use crate::client::{CallError, Calls as _, Client, Refusal, Session, text_of};
+use crate::client::{CallError, Calls as _, Client, Refusal, Session};
 use crate::command_line::flags::{Operands, Usage as _};
 use crate::command_line::{self, Failure};
 
@@ -101,7 +101,7 @@ async fn check_health(endpoint: &str, session: &Session) -> Health {
     let took = show_duration(started.elapsed());
     let error = match answer {
         // A refusal shows health too: a quorum has confirmed the read.
-        Err(call_error) if !call_error.is(text_of(Refusal::PermissionDenied)) => {
+        Err(call_error) if call_error.refusal() != Some(Refusal::PermissionDenied) => {
             call_error.to_string()
         }
         _ => match alarm_call(AlarmAction::Get, 0, AlarmType::None, &client, session).await {

@@ -9,7 +9,7 @@ use quorate_proto::usage::{Absent, ClientsRequest, Sizes};
 use tonic::Code;
 
 use super::alarms::Alarm;
-use crate::client::{CallError, Calls as _, Refusal, Session, text_of};
+use crate::client::{CallError, Calls as _, Refusal, Session};
 use crate::command_line::flags::duration;
 use crate::command_line::{Failure, print};
 use crate::past::is_json;
@@ -140,7 +140,7 @@ pub(super) fn is_unimplemented(error: &CallError) -> bool {
 
 /// Whether the call was refused because its user is not root.
 pub(super) fn needs_root(error: &CallError) -> bool {
-    [Refusal::PermissionDenied, Refusal::UserEmpty].into_iter().any(|it| error.is(text_of(it)))
+    matches!(error.refusal(), Some(Refusal::PermissionDenied | Refusal::UserEmpty))
 }
 
 /// Says what to do about an error of the service.

@@ -10,7 +10,6 @@ use quorate_proto::mvccpb::KeyValue;
 
 use crate::client::{
     CallError, Calls as _, Client, Keys, PAGE_KEYS, Pages, Refusal, Session, insert, prefix_range,
-    text_of,
 };
 use crate::command_line::Failure;
 
@@ -119,7 +118,7 @@ impl Selection {
         let mut pages = Pages::new(self.range(), revision, PAGE_KEYS);
         while let Some(request) = pages.request() {
             let page = match client.send(session.within(), request).await {
-                Err(error) if error.is(text_of(Refusal::Compacted)) => {
+                Err(error) if error.refusal() == Some(Refusal::Compacted) => {
                     return Err(ReadError::Compacted(request.revision));
                 }
                 answer => answer.map_err(ReadError::Call)?,

@@ -20,7 +20,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::KeyValue;
 
 use super::selection::{ReadError, Selection, differences};
-use crate::client::{Calls as _, Client, Keys, Refusal, Session, is_too_large, text_of};
+use crate::client::{Calls as _, Client, Keys, Refusal, Session, is_too_large};
 use crate::command_line::progress::Progress;
 use crate::command_line::quote::quote;
 use crate::command_line::{Failure, print};
@@ -180,7 +180,9 @@ async fn carry_out(client: &Client, session: &Session, steps: &[Step]) -> Result
                 continue;
             }
             Ok(false) => ": it has just changed",
-            Err(error) if error.is(text_of(Refusal::LeaseNotFound)) => ": its lease has just ended",
+            Err(error) if error.refusal() == Some(Refusal::LeaseNotFound) => {
+                ": its lease has just ended"
+            }
             Err(error) if is_too_large(&error) => ": it is too large for a transaction",
             Err(error) => {
                 return Err(Failure::new(format!("{error}; run the same command again to go on")));

@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //! - Nothing here depends on a tool.
-//! - The tools know the text of a server's refusal only through [`text_of`].
+//! - The tools decide by a server's [`Refusal`], and know its text only through [`text_of`].
 
 pub(crate) mod carried;
 pub(crate) mod fitness;
@@ -19,6 +19,7 @@ pub use keys::{Keys, PAGE_KEYS, Pages, copied, insert, key_after, prefix_range};
 pub use lease::{Keeper, RENEWALS_PER_TTL};
 pub(crate) use monitor::monitored;
 pub use quorate_core::error::Refusal;
+pub(crate) use quorate_io_tokio::client::internal::refusal_in;
 pub use quorate_io_tokio::client::{
     CallError, Client, Connection, Repeat, plain, told as format_status,
 };

@@ -31,7 +31,7 @@ use tonic::{Code, Request, Response, Status};
 use super::carried::{Carrier, SharedWord, Trouble};
 use super::fitness::{Condition, EndpointFitness};
 use super::watch::Requests;
-use super::{Refusal, text_of};
+use super::{Refusal, refusal_in};
 
 /// Time after which a probe starts again on a new connection.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -249,7 +249,7 @@ fn condition_in(answer: Result<Response<HealthCheckResponse>, Status>) -> Option
         Ok(answer) if answer.get_ref().status() == ServingStatus::Serving => Condition::Fit,
         Err(status) if std::error::Error::source(&status).is_some() => return None,
         Err(status) if status.code() == Code::Unimplemented => Condition::Fit,
-        Err(status) if status.message() == text_of(Refusal::NotSupportedForLearner) => {
+        Err(status) if refusal_in(&status) == Some(Refusal::NotSupportedForLearner) => {
             Condition::Learner
         }
         _ => Condition::Unfit,

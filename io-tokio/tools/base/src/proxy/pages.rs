@@ -25,7 +25,7 @@ use serde_json::json;
 
 use super::forward::Counts;
 use super::members::Members;
-use crate::client::{Refusal, format_status, plain, text_of};
+use crate::client::{Refusal, format_status, plain, refusal_in};
 use crate::command_line::page::{JSON, TEXT, page};
 
 /// Timeout for a member's answer.
@@ -97,7 +97,7 @@ impl Pages {
         let reason = match tokio::time::timeout(ANSWER_MAX, self.read_key()).await {
             Err(_) => "GET ERROR:context deadline exceeded".to_owned(),
             // A refusal for lack of permission also needs a majority, so the cluster is healthy.
-            Ok(Err(status)) if status.message() != text_of(Refusal::PermissionDenied) => {
+            Ok(Err(status)) if refusal_in(&status) != Some(Refusal::PermissionDenied) => {
                 format!("GET ERROR:{}", format_status(&plain(status)))
             }
             _ => String::new(),

@@ -113,9 +113,11 @@ async fn request<'a>(args: &Arguments, views: &'a Views) -> Result<&'a View, Obs
     };
     match timeout(REQUEST_MAX, view.client.cluster_page(command)).await {
         Ok(Ok(_)) => Ok(view),
-        Ok(Err(PageError::Refused(StatusCode::FORBIDDEN, why))) => {
-            Err(Obstacle::Final(format!("{why}. It needs the role root; {LOGIN_ADVICE}")))
-        }
+        Ok(Err(
+            PageError::NeedsLogin(why)
+            | PageError::WrongPort(why)
+            | PageError::Refused(StatusCode::FORBIDDEN, why),
+        )) => Err(Obstacle::Final(format!("{why}. It needs the role root; {LOGIN_ADVICE}"))),
         Ok(Err(PageError::Refused(StatusCode::CONFLICT, why))) => Err(Obstacle::Final(why)),
         Ok(Err(PageError::Refused(_, why) | PageError::Unreachable(why))) => {
             Err(Obstacle::Passing(format!("{name}: {why}")))

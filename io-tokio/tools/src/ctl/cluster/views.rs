@@ -4,7 +4,6 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use http::StatusCode;
 use quorate_io_tokio::client::internal::{PageError, first_success};
 use quorate_proto::etcdserverpb::{QuorateClusterRequest, QuorateClusterStatus};
 use tokio::time::{Instant, sleep, timeout};
@@ -146,13 +145,10 @@ async fn ask(client: &Client, session: &Session) -> Result<QuorateClusterStatus,
     let (why, needs_login) = match answer {
         Ok(status) => return Ok(status),
         Err(PageError::Unreachable(why)) => return Err(NoView::passing(why)),
-        Err(PageError::OtherSecret(why)) => return Err(NoView::lasting(why)),
-        Err(PageError::Refused(StatusCode::FORBIDDEN, why)) if why.starts_with("etcdserver: ") => {
-            (format!("{why}; {LOGIN_ADVICE}"), true)
-        }
-        Err(PageError::Refused(StatusCode::FORBIDDEN, why)) if why.ends_with("a client port") => {
+        Err(PageError::OtherSecret(why) | PageError::WrongPort(why)) => {
             return Err(NoView::lasting(why));
         }
+        Err(PageError::NeedsLogin(why)) => (format!("{why}; {LOGIN_ADVICE}"), true),
         Err(other) => (other.to_string(), false),
     };
     let calling = async {

@@ -29,7 +29,7 @@ use super::link::{Link, is_mistake};
 use super::state::{Change, Lease, Maintenance, Notice, Registry, Sight, Update, shortened};
 use super::state_file::StateFile;
 use crate::client::watch::Requests;
-use crate::client::{CallError, Connection, Keys, Refusal, copied, plain, prefix_range, text_of};
+use crate::client::{CallError, Connection, Keys, Refusal, copied, plain, prefix_range};
 use crate::command_line::Failure;
 
 /// A quiet watch is asked for its progress at this interval.
@@ -216,7 +216,9 @@ impl Reader {
             self.link.call(call).await
         };
         match range(false).await {
-            Err(error) if error.is(text_of(Refusal::NotSupportedForLearner)) => range(true).await,
+            Err(error) if error.refusal() == Some(Refusal::NotSupportedForLearner) => {
+                range(true).await
+            }
             answer => answer,
         }
     }

@@ -16,7 +16,7 @@ use tracing::info;
 
 use super::registration::{Call, Outcome, Registration, is_renewed};
 use crate::client::watch::Requests;
-use crate::client::{CallError, Connection, RENEWALS_PER_TTL, Refusal, text_of};
+use crate::client::{CallError, Connection, RENEWALS_PER_TTL, Refusal};
 use crate::command_line::Failure;
 use crate::registry::link::{Link, is_mistake};
 
@@ -104,7 +104,7 @@ impl Holder {
         // This holds if a signal interrupts the call.
         self.registration.handle(self.started.elapsed(), call, Outcome::Failed);
         let outcome = match self.call(call).await {
-            Err(error) if error.is(text_of(Refusal::LeaseNotFound)) => Outcome::LeaseGone,
+            Err(error) if error.refusal() == Some(Refusal::LeaseNotFound) => Outcome::LeaseGone,
             Err(error) => {
                 self.changes = None;
                 self.link.fail(&error).await;
