@@ -134,7 +134,7 @@ impl ReplayObserver for Checker {
     }
 
     fn is_observing(&self) -> bool {
-        self.start.is_some() || self.wants_picture && self.verdict.failure.is_none()
+        self.start.is_some() || (self.wants_picture && self.verdict.failure.is_none())
     }
 
     fn push(&mut self, at: Time, seen: Observation) {

@@ -246,7 +246,7 @@ impl Member {
             (host.local(now), host.lag)
         };
         let is_due = is_first && is_over(self.state.poll_timeout(), local);
-        if now < self.state_rests_until || self.state_inbox.is_empty() && !is_due {
+        if now < self.state_rests_until || (self.state_inbox.is_empty() && !is_due) {
             return Ok(false);
         }
         for _ in 0..TURN_INPUTS_MAX {

@@ -1,4 +1,4 @@
-//! A user's machines of the released interface, in the simulator.
+//! A user's state machines of the released interface, in the simulator.
 
 use std::sync::Arc;
 

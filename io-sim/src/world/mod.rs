@@ -23,6 +23,9 @@
 //! | `observations/`, `checks/` | what oracles see, and the checks that run inside the world |
 //! | `recording/`, `toy/` | replays of real members, and stand-ins for tests of the simulator |
 //!
+//! A "machine" is a simulated host, with a disk and at most one member. Its number is called
+//! `node`. A "state machine" is one of the core's, such as a member's replica and its state.
+//!
 //! Invariants:
 //! - the same plan gives the same trace: random numbers are drawn by key, and the queue defines the
 //!   order of all events;

@@ -111,9 +111,9 @@ const REMEDIES: [&str; 4] =
 
 /// Totals over all runs.
 #[derive(Debug, Default)]
-struct Sum {
+struct Totals {
     seeds: u64,
-    /// The seeds in which a limit has excused an objection.
+    /// The seeds in which an exception has excused an objection.
     excused: u64,
     /// The seeds in which the operator has recovered the cluster, or restored its keys.
     remedied: u64,
@@ -127,7 +127,7 @@ struct Sum {
     failures: Failures,
 }
 
-impl Sum {
+impl Totals {
     fn add<O>(&mut self, report: &Report<O>, runs: u64) {
         self.seeds += 1;
         self.excused += u64::from(report.limit().is_some());
@@ -180,7 +180,7 @@ impl Sum {
 /// Columns of the table of faults.
 const COLUMNS: usize = 4;
 
-impl Sum {
+impl Totals {
     /// Prints how often each fault struck, in a few columns, so that the totals fit on a screen.
     fn say_faults(&self) {
         say("faults (share of seeds)");
@@ -223,7 +223,7 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
     // A wrong path shows now, and a run that is killed leaves no result of an earlier one.
     args.junit.iter().chain(&args.json).try_for_each(|path| write_file(path, ""))?;
     let bar = progress(total);
-    let sum = Mutex::new(Sum { failures, ..Sum::default() });
+    let sum = Mutex::new(Totals { failures, ..Totals::default() });
     let began = Instant::now();
     let began_cpu = cpu_time();
     let each_minute = EachMinute::start();
@@ -245,7 +245,7 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
         if bar.is_hidden() {
             each_minute.say(|| progress_line(&lock(&sum), total));
         }
-        failed && !args.keep_going || signals::received().is_some()
+        (failed && !args.keep_going) || signals::received().is_some()
     });
     bar.finish_and_clear();
     let cpu = match (began_cpu, cpu_time()) {
@@ -258,11 +258,11 @@ pub(super) fn run<S: Scenario>(args: &RunArgs) -> Result<Found, std::io::Error> 
 }
 
 /// Prints the failures, and writes the files for other programs.
-fn report<S: Scenario>(args: &RunArgs, sum: &Sum, wall: Duration) -> std::io::Result<Found> {
+fn report<S: Scenario>(args: &RunArgs, sum: &Totals, wall: Duration) -> std::io::Result<Found> {
     let outcome = sum.outcome::<S>(args, wall)?;
     say_failures(args, &outcome);
     if sum.is_excused_too_often(args) {
-        let Sum { excused, seeds, .. } = sum;
+        let Totals { excused, seeds, .. } = sum;
         say(&format!(
             "but a limit has excused an objection in {excused} of {seeds} seeds, which is above \
              --excused-max; the counts limit-* say which one has grown"
@@ -276,7 +276,7 @@ fn report<S: Scenario>(args: &RunArgs, sum: &Sum, wall: Duration) -> std::io::Re
     Ok(sum.found(args))
 }
 
-impl Sum {
+impl Totals {
     /// An excuse hides whatever else goes wrong until the remedy, so too many are a failure.
     fn is_excused_too_often(&self, args: &RunArgs) -> bool {
         args.excused_max
@@ -352,7 +352,7 @@ fn say_failures(args: &RunArgs, outcome: &Outcome<'_>) {
     }
 }
 
-fn progress_line(sum: &Sum, total: Option<u64>) -> String {
+fn progress_line(sum: &Totals, total: Option<u64>) -> String {
     let total = total.map_or_else(String::new, |total| format!(" of {total}"));
     let firsts = sum.failures.in_order().into_iter().map(|(_, group)| group.first.seed);
     let firsts: Vec<String> = firsts.map(|seed| format!(", seed {seed}")).collect();
@@ -363,7 +363,7 @@ fn progress_line(sum: &Sum, total: Option<u64>) -> String {
 fn explore<S: Scenario>(
     args: &RunArgs,
     seed: u64,
-    sum: &Mutex<Sum>,
+    sum: &Mutex<Totals>,
     stuck: &impl Fn(Failure, Option<Schedule>),
 ) -> bool {
     // Each shard repeats the same share of its seeds.
@@ -430,7 +430,7 @@ mod tests {
             args: RunArgs,
         }
         let Line { args } = clap::Parser::parse_from(["run", "--excused-max=14"]);
-        let found = |excused| Sum { seeds: 100, excused, ..Sum::default() }.found(&args);
+        let found = |excused| Totals { seeds: 100, excused, ..Totals::default() }.found(&args);
         assert_eq!([14, 15].map(found), [Found::Nothing, Found::Wrong]);
     }
 

@@ -20,7 +20,8 @@ pub(super) struct Case<'a> {
 /// The result of a run.
 pub(super) struct Result<'a> {
     pub(super) seeds: u64,
-    /// Those in which a limit has excused an objection, and those with a recovery or a restore.
+    /// Those in which an exception has excused an objection, and those with a recovery or a
+    /// restore.
     pub(super) excused_seeds: u64,
     pub(super) remedied_seeds: u64,
     pub(super) first_seed: u64,

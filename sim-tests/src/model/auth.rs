@@ -151,7 +151,7 @@ impl Auth {
         let is_empty = |Permission { key, range_end, .. }: &Permission| {
             key.is_empty() || !covers(key, range_end, key)
         };
-        if self.is_enabled && harms_root || granted.any(is_empty) {
+        if (self.is_enabled && harms_root) || granted.any(is_empty) {
             Err(Refusal::InvalidAuthMgmt)
         } else if request.auth_user_add.as_ref().is_some_and(|add| add.name.is_empty()) {
             Err(Refusal::UserEmpty)
@@ -329,7 +329,7 @@ impl Auth {
         if request.cluster_version_set.is_none() && self.change(request).is_some() {
             return self.check_root(who);
         }
-        let by = By { auth: self, who, lease_keys };
+        let by = PermissionCheck { auth: self, who, lease_keys };
         if let Some(put) = &request.put {
             by.check_put(put)
         } else if let Some(delete) = &request.delete_range {
@@ -350,18 +350,18 @@ impl Auth {
 
     /// Checks the permissions of a read-only transaction.
     pub fn check_read_txn(&self, who: &Who, txn: &pb::TxnRequest) -> Result<(), Refusal> {
-        By { auth: self, who, lease_keys: &|_| Vec::new() }.check_txn(txn)
+        PermissionCheck { auth: self, who, lease_keys: &|_| Vec::new() }.check_txn(txn)
     }
 }
 
 /// Checks the requests of one user.
-struct By<'a> {
+struct PermissionCheck<'a> {
     auth: &'a Auth,
     who: &'a Who,
     lease_keys: &'a dyn Fn(i64) -> Vec<Bytes>,
 }
 
-impl By<'_> {
+impl PermissionCheck<'_> {
     fn check_key(&self, key: &Bytes, kind: Type) -> Result<(), Refusal> {
         self.auth.check_range(self.who, key, &Bytes::new(), kind)
     }

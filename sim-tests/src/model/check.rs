@@ -84,12 +84,12 @@ pub fn key_written_twice(txn: &pb::TxnRequest) -> Option<Bytes> {
 
 /// Keys and ranges that a branch of a transaction may write.
 #[derive(Default)]
-struct Touched {
+struct WriteSet {
     puts: BTreeSet<Bytes>,
     deletes: Vec<(Bytes, Bytes)>,
 }
 
-impl Touched {
+impl WriteSet {
     /// An open or inverted range counts as empty, as in etcd's interval tree.
     fn is_deleted(&self, key: &Bytes) -> bool {
         self.deletes.iter().any(|(start, end)| match end.is_empty() {
@@ -109,8 +109,8 @@ impl Touched {
 
 /// The keys that a branch writes, or one that it writes twice. Deletes of nested
 /// transactions count only against later operations, as in etcd.
-fn touched(branch: &[pb::RequestOp]) -> Result<Touched, Bytes> {
-    let mut all = Touched::default();
+fn touched(branch: &[pb::RequestOp]) -> Result<WriteSet, Bytes> {
+    let mut all = WriteSet::default();
     for op in branch {
         if let Some(Request::RequestDeleteRange(delete)) = &op.request {
             all.deletes.push((delete.key.clone(), delete.range_end.clone()));

@@ -11,7 +11,7 @@ use quorate_proto::mvccpb::{Event, KeyValue, event::EventType};
 use super::Model;
 
 /// Main and sub revision of a change.
-type At = (i64, i64);
+type ChangeRevision = (i64, i64);
 
 impl Model {
     /// The hash of the changes up to revision `until`, of a store that is compacted to `compacted`.
@@ -24,7 +24,7 @@ impl Model {
         let mut hash = update(!0, b"key");
         for (at, event) in self.changes(until) {
             let is_gone = at.0 <= compacted && !kept.contains(&at);
-            if is_gone || at.0 == compacted && is_deletion(event) {
+            if is_gone || (at.0 == compacted && is_deletion(event)) {
                 continue;
             }
             let mut row = [&at.0.to_be_bytes()[..], b"_", &at.1.to_be_bytes()].concat();
@@ -38,15 +38,15 @@ impl Model {
         Some(!hash)
     }
 
-    fn changes(&self, until: i64) -> impl Iterator<Item = (At, &Event)> {
+    fn changes(&self, until: i64) -> impl Iterator<Item = (ChangeRevision, &Event)> {
         let number = |main| (0..).zip(self.events(main)).map(move |(sub, it)| ((main, sub), it));
         (2..=until).flat_map(number)
     }
 
     /// The newest change of each key that exists at `until`. A key that is deleted in that very
     /// revision does not count, even if it is put again there.
-    fn kept(&self, until: i64) -> BTreeSet<At> {
-        let mut newest: BTreeMap<&Bytes, Option<At>> = BTreeMap::new();
+    fn kept(&self, until: i64) -> BTreeSet<ChangeRevision> {
+        let mut newest: BTreeMap<&Bytes, Option<ChangeRevision>> = BTreeMap::new();
         let mut ended = BTreeSet::new();
         for (at, event) in self.changes(until) {
             let Some(kv) = &event.kv else { continue };

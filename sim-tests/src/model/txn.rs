@@ -18,7 +18,7 @@ type Outcome = Result<(Reply, Effect), Refusal>;
 
 /// A put or delete outside a transaction.
 pub(super) fn single(model: &Model, call: &Call) -> Outcome {
-    let mut draft = Draft { model, events: Vec::new() };
+    let mut draft = OpenTxn { model, events: Vec::new() };
     let reply = match call {
         Call::Put(put) => {
             draft.check_put(put)?;
@@ -36,7 +36,7 @@ pub(super) fn execute_outermost(
     txn: &pb::TxnRequest,
     compaction: Compaction,
 ) -> Outcome {
-    let mut draft = Draft { model, events: Vec::new() };
+    let mut draft = OpenTxn { model, events: Vec::new() };
     draft.check(txn, compaction)?;
     let mut response = draft.run(txn)?;
     response.header = header(draft.revision());
@@ -44,12 +44,12 @@ pub(super) fn execute_outermost(
 }
 
 /// A transaction in progress: the state before it, and its events so far.
-struct Draft<'a> {
+struct OpenTxn<'a> {
     model: &'a Model,
     events: Vec<Event>,
 }
 
-impl Draft<'_> {
+impl OpenTxn<'_> {
     /// The revision that the transaction's own reads see.
     const fn revision(&self) -> i64 {
         self.model.revision + if self.events.is_empty() { 0 } else { 1 }

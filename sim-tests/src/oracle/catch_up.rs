@@ -21,11 +21,11 @@ const BUSY_FOR: Duration = Duration::from_millis(5);
 pub(super) struct CatchUp {
     /// The frames that a stream may send without new credit.
     credit: usize,
-    members: BTreeMap<MemberId, Running>,
+    members: BTreeMap<MemberId, RunningMember>,
 }
 
 #[derive(Debug, Default)]
-struct Running {
+struct RunningMember {
     /// The revision before this turn, and the newest one.
     revisions: [i64; 2],
     uncredited: BTreeMap<StreamId, usize>,
@@ -39,7 +39,7 @@ struct Running {
     served: BTreeSet<(StreamId, i64)>,
 }
 
-impl Running {
+impl RunningMember {
     fn note_input(&mut self, clock: Time, input: &StateInput, credit: usize) {
         match *input {
             StateInput::Request { .. } | StateInput::Read { .. } => self.called_at = Some(clock),
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn only_old_events_beside_a_call_count() {
         let watches = |has_call: bool, mod_revision| {
-            let mut running = Running { revisions: [5, 5], ..Running::default() };
+            let mut running = RunningMember { revisions: [5, 5], ..RunningMember::default() };
             if has_call {
                 running.note_input(Time::ZERO, &StateInput::Read { token: Token(1) }, 8);
             }

@@ -250,7 +250,7 @@ impl Observer for Oracles {
 
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         if let ShellObservation::HistoryParted { since, .. } = seen {
-            // The review at the end of the run may be what a limit has excused.
+            // The review at the end of the run may be what an exception has excused.
             self.first_wrong.take_if(|(at, _)| *at >= *since);
             return self.review_history(*since);
         }

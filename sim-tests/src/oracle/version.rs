@@ -18,7 +18,7 @@ use super::wrong;
 const NAME: &str = "version";
 
 /// The cluster's version, and the target of a downgrade that is enabled.
-type Decided = (Option<Version>, Option<Version>);
+type DecidedVersions = (Option<Version>, Option<Version>);
 
 /// Checks that the cluster version falls only by a downgrade.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ impl Versions {
     }
 }
 
-fn is_right((version, downgrade): Decided, next: Version) -> bool {
+fn is_right((version, downgrade): DecidedVersions, next: Version) -> bool {
     match version {
         Some(version) if next < version => downgrade == Some(next),
         Some(version) if next > version => downgrade.is_none(),

@@ -171,7 +171,7 @@ fn list_sources(root: &Path) -> io::Result<BTreeSet<PathBuf>> {
         for entry in fs::read_dir(root.join(&folder))? {
             let entry = entry?;
             let path = folder.join(entry.file_name());
-            if path.ends_with("target") || folder == Path::new("") && !is_source(&path) {
+            if path.ends_with("target") || (folder == Path::new("") && !is_source(&path)) {
                 continue;
             }
             if entry.file_type()?.is_dir() {

@@ -12,14 +12,14 @@ const SHORT: usize = 20;
 const SEEDS_OF_SHORT: u32 = 6;
 
 /// An item of a plan's list.
-trait Listed: Clone {
+trait ListItem: Clone {
     /// The kind of item.
     fn word(&self) -> &'static str;
 }
 
 macro_rules! listed {
     ($($name:ident $field:ident),*) => {$(
-        impl Listed for quorate_io_sim::world::plan::$name {
+        impl ListItem for quorate_io_sim::world::plan::$name {
             fn word(&self) -> &'static str {
                 self.$field.word()
             }
@@ -42,7 +42,7 @@ impl Shrinking<'_> {
         self.drop_words(|plan| &mut plan.client_calls);
     }
 
-    fn drop_words<T: Listed>(&mut self, list: List<T>) {
+    fn drop_words<T: ListItem>(&mut self, list: List<T>) {
         let mut plan = self.plan.clone();
         let words: BTreeSet<_> = list(&mut plan).drain(..).map(|item| item.word()).collect();
         if self.accept(plan) {

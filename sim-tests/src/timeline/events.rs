@@ -20,7 +20,7 @@ use quorate_proto::raftpb::ConfState;
 use serde::{Serialize, Serializer};
 
 use super::dumps::spaced;
-use super::labels::{Names, relabel};
+use super::labels::{Names, duration, relabel};
 use super::origin::Origin;
 use super::requests::{auth_words, describe_subjects, entry_words, in_words};
 use super::subjects::{Keys, Subject};
@@ -592,14 +592,5 @@ impl Observer for EventLog {
             self.member(at, Kind::Fault, *member, "finds its disk nearly full".to_owned());
         }
         Ok(())
-    }
-}
-
-/// A duration in nanoseconds as `12 ms` or `1.5 s`.
-pub(super) fn duration(ns: u64) -> String {
-    match ns {
-        0..1_000_000 => format!("{} us", ns / 1_000),
-        1_000_000..1_000_000_000 => format!("{} ms", ns / 1_000_000),
-        _ => format!("{}.{} s", ns / 1_000_000_000, ns / 100_000_000 % 10),
     }
 }

@@ -6,7 +6,7 @@ use quorate_io_sim::world::plan::{Fault, FaultProfile, Replacement, TimedFault};
 use quorate_io_sim::world::{Plan, Shape};
 
 use super::Bar;
-use super::events::duration;
+use super::labels::duration;
 
 /// The bar of each fault, cut off at `end`. Times are in microseconds.
 pub(super) fn bars(plan: &Plan, end: u64) -> Vec<Bar> {

@@ -1,4 +1,5 @@
 //! Names members and leases as `etcdctl` does, so that a page can be laid beside a log.
+//! Also formats durations.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +33,15 @@ pub(super) fn relabel(text: &mut String, names: &Names) {
         label.map_or_else(|| word.to_owned(), |label| label + &word[number.len()..])
     });
     *text = words.collect::<Vec<_>>().join(" ");
+}
+
+/// A duration in nanoseconds as `12 ms` or `1.5 s`.
+pub(super) fn duration(ns: u64) -> String {
+    match ns {
+        0..1_000_000 => format!("{} us", ns / 1_000),
+        1_000_000..1_000_000_000 => format!("{} ms", ns / 1_000_000),
+        _ => format!("{}.{} s", ns / 1_000_000_000, ns / 100_000_000 % 10),
+    }
 }
 
 #[cfg(test)]

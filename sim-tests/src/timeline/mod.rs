@@ -59,7 +59,7 @@ const ARROWS_MAX: usize = 30_000;
 
 /// All data of the page. Times are in microseconds.
 #[derive(Debug, Default, Serialize)]
-struct Picture {
+struct PageData {
     title: String,
     /// The calendar time from which times count, in milliseconds since 1970, for a recording.
     unix_ms: Option<u64>,
@@ -68,7 +68,7 @@ struct Picture {
     healed: Option<u64>,
     objection: Option<String>,
     summary: Option<Summary>,
-    machines: Vec<Machine>,
+    machines: Vec<Lane>,
     /// Events in words. Calls and watch messages have their own lanes, too.
     events: Vec<Event>,
     faults: Vec<Bar>,
@@ -79,7 +79,7 @@ struct Picture {
 
 /// The lane of one member.
 #[derive(Debug, Default, Serialize)]
-struct Machine {
+struct Lane {
     /// Time and member ID: a machine may restart as another member.
     names: Vec<(u64, String)>,
     /// Time, and the reason for the stop; `None` for a start.
@@ -146,7 +146,7 @@ pub fn draw(plan: &Plan, account: &Account) -> String {
     picture.page()
 }
 
-impl Picture {
+impl PageData {
     fn page(mut self) -> String {
         self.summary.iter_mut().for_each(|summary| summary.shorten(EVENT_CHARS_MAX));
         let data = serde_json::to_string(&self).expect("plain data is always JSON");

@@ -1,4 +1,4 @@
-//! Reads the trace of a run into a [`Picture`].
+//! Reads the trace of a run into a [`PageData`].
 //!
 //! The first character of each line names its type (`io-sim/src/world/engine/describe.rs`). A
 //! message has one line when it is sent and one when it arrives, with equal text; an arrival
@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_io_sim::world::trace::Line;
 
-use super::{Arrow, Machine, Picture, Write};
+use super::{Arrow, Lane, PageData, Write};
 
 /// The picture so far, and what is needed to complete it.
 #[derive(Default)]
 struct Reader {
-    picture: Picture,
+    picture: PageData,
     /// Current member ID of each machine.
     ids: BTreeMap<usize, u64>,
     /// Messages that have not arrived, by sender, receiver and text.
@@ -23,7 +23,7 @@ struct Reader {
 }
 
 /// Reads the lines of members, and when the faults ended. All else is left empty.
-pub(super) fn read(lines: &[Line]) -> Picture {
+pub(super) fn read(lines: &[Line]) -> PageData {
     let mut reader = Reader::default();
     for line in lines {
         let at = line.at / 1_000;
@@ -37,10 +37,10 @@ pub(super) fn read(lines: &[Line]) -> Picture {
 }
 
 impl Reader {
-    fn machine(&mut self, node: usize) -> &mut Machine {
+    fn machine(&mut self, node: usize) -> &mut Lane {
         let machines = &mut self.picture.machines;
         if machines.len() <= node {
-            machines.resize_with(node + 1, Machine::default);
+            machines.resize_with(node + 1, Lane::default);
         }
         &mut machines[node]
     }

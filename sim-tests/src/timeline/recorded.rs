@@ -4,7 +4,7 @@ use quorate_core::ids::MemberId;
 use quorate_io_sim::world::observe::{Observation, Observer as _};
 
 use super::labels::{self, Names};
-use super::{EventLog, Machine, Picture, Summary, last_events};
+use super::{EventLog, Lane, PageData, Summary, last_events};
 use crate::recorded::{Excerpt, Verdict};
 
 impl Verdict {
@@ -42,8 +42,8 @@ impl Verdict {
         let mut objection = self.failure.as_ref().map(|failure| failure.text.clone());
         objection.iter_mut().for_each(|text| labels::relabel(text, names));
         let machines = vec![machine(&self.excerpt, names, begin, end)];
-        let dated = Picture { unix_ms: Some(self.excerpt.unix_ms), ..Picture::default() };
-        Picture { title, begin, end, objection, summary, machines, events, ..dated }.page()
+        let dated = PageData { unix_ms: Some(self.excerpt.unix_ms), ..PageData::default() };
+        PageData { title, begin, end, objection, summary, machines, events, ..dated }.page()
     }
 }
 
@@ -57,9 +57,9 @@ fn events(excerpt: &Excerpt) -> EventLog {
 }
 
 /// The member's roles and indexes between two times.
-fn machine(excerpt: &Excerpt, names: &Names, begin: u64, end: u64) -> Machine {
+fn machine(excerpt: &Excerpt, names: &Names, begin: u64, end: u64) -> Lane {
     let name = |id: MemberId| labels::member(&id.to_string(), names);
-    let mut machine = Machine { names: vec![(begin, name(excerpt.member))], ..Machine::default() };
+    let mut machine = Lane { names: vec![(begin, name(excerpt.member))], ..Lane::default() };
     let before = excerpt.role_before.iter().map(|seen| (0, seen));
     let all = before.chain(excerpt.observations.iter().map(|(at, seen)| (at.0 / 1_000, seen)));
     for (at, seen) in all.take_while(|(at, _)| *at <= end) {

@@ -48,12 +48,12 @@ struct Renewer {
     caller: Caller,
     /// Number of requested leases.
     granted: i64,
-    held: Option<Held>,
+    held: Option<HeldLease>,
 }
 
 /// A granted lease.
 #[derive(Clone, Copy)]
-struct Held {
+struct HeldLease {
     id: i64,
     ttl: Duration,
     /// Time until which it must exist.
@@ -98,9 +98,9 @@ impl Renewer {
             let outcome = self.caller.call(grant, ANSWER_MAX).await;
             let Outcome::Response(Response::LeaseGrant(grant)) = outcome else { return false };
             let ttl = Duration::from_secs(grant.ttl.unsigned_abs());
-            self.held = Some(Held { id, ttl, promised: called + ttl, has_key: false });
+            self.held = Some(HeldLease { id, ttl, promised: called + ttl, has_key: false });
         }
-        let Some(Held { id, has_key: false, .. }) = self.held else { return true };
+        let Some(HeldLease { id, has_key: false, .. }) = self.held else { return true };
         let write = put(key(&format!("lease/{id}")), format!("of {id}"), id);
         let is_put = self.caller.call(write, ANSWER_MAX).await != Outcome::Unknown;
         self.held.iter_mut().for_each(|held| held.has_key = is_put);
@@ -109,7 +109,7 @@ impl Renewer {
     }
 
     /// Whether the lease may have expired.
-    fn is_due(&mut self, held: Option<Held>) -> bool {
+    fn is_due(&mut self, held: Option<HeldLease>) -> bool {
         let is_due = held.is_some_and(|held| held.promised <= now());
         if is_due {
             self.held = None;
@@ -136,7 +136,7 @@ impl Renewer {
 
     /// Renews once. Returns whether both the lease and the stream still exist.
     async fn renew(&mut self, member: MemberId, (requests, answers): &mut Renewals) -> bool {
-        let Some(Held { id, .. }) = self.held else { return false };
+        let Some(HeldLease { id, .. }) = self.held else { return false };
         let asking = async {
             requests.send(pb::LeaseKeepAliveRequest { id }).await.ok()?;
             Some((answers.message().await.ok()??, ()))
@@ -179,8 +179,8 @@ impl Renewer {
         false
     }
 
-    fn check(&self, held: Held, why: &str) {
-        let Held { id, promised, .. } = held;
+    fn check(&self, held: HeldLease, why: &str) {
+        let HeldLease { id, promised, .. } = held;
         if now() < promised {
             let what = format!("lease {id} was promised until {promised:?}, but {why}");
             let verdict = Verdict::Correctness;
@@ -190,7 +190,7 @@ impl Renewer {
 
     /// Checks that the key of a live lease exists.
     async fn look_for_key(&mut self) {
-        let Some(held @ Held { id, has_key: true, .. }) = self.held else { return };
+        let Some(held @ HeldLease { id, has_key: true, .. }) = self.held else { return };
         let read = get(key(&format!("lease/{id}")));
         if let Outcome::Range(found) = self.caller.call(read, ANSWER_MAX).await
             && found.kvs.is_empty()
@@ -213,7 +213,7 @@ impl Renewer {
 
     /// Repeats until the lease is revoked or has expired.
     async fn give_up(&mut self) {
-        while let Some(Held { id, .. }) = self.held {
+        while let Some(HeldLease { id, .. }) = self.held {
             let revoke = Request::LeaseRevoke(pb::LeaseRevokeRequest { id });
             let revoke = Operation::Request(revoke);
             let outcome = self.caller.call(revoke, ANSWER_MAX).await;

@@ -79,10 +79,10 @@ pub enum BucketObservation {
 
 /// Objects and heartbeats with their bodies, which copies share.
 #[derive(Clone, Debug, Default)]
-pub struct Objects(RefCell<Stored>);
+pub struct Objects(RefCell<BucketContent>);
 
 #[derive(Clone, Debug, Default)]
-struct Stored {
+struct BucketContent {
     /// A body is `None` if it is damaged.
     objects: BTreeMap<Name, (Object, Option<Bytes>)>,
     /// With the times when they were stored.
@@ -93,7 +93,7 @@ struct Stored {
     merged_until: u64,
 }
 
-impl Stored {
+impl BucketContent {
     fn bytes(&self) -> u64 {
         self.objects.values().map(|(object, _)| object.bytes).sum()
     }
@@ -254,7 +254,7 @@ impl Bucket for Access<'_> {
 
     fn visit(&self, folder: Folder, visit: &mut dyn FnMut(Listed<'_>)) -> Result<(), Fault> {
         self.begin()?;
-        let Stored { objects, heartbeats, .. } = &*self.objects.0.borrow();
+        let BucketContent { objects, heartbeats, .. } = &*self.objects.0.borrow();
         let objects = objects.values().map(|(object, _)| Listed::Object(*object));
         let heartbeats = heartbeats.iter().map(|(name, (ms, _))| Listed::Heartbeat(*name, *ms));
         heartbeats.chain(objects).rev().filter(|it| folder.has(it)).for_each(visit);

@@ -18,7 +18,7 @@ use quorate_core::time::Duration;
 
 use super::bucket::{BucketObservation, Objects};
 use super::restores::{Cluster, restore_for};
-use super::single::{Directory, Single};
+use super::single::{Directory, SingleMember};
 use crate::world::factory::Factory;
 use crate::world::plan::Setup;
 use crate::world::plan::numbers::ForkWay;
@@ -42,7 +42,7 @@ pub(crate) struct Forks<'a, F: Factory> {
     objects: Objects,
     now_ms: u64,
     /// Each with its member, which stays when it has stopped.
-    clusters: Vec<(Cluster, Single<'a, F>)>,
+    clusters: Vec<(Cluster, SingleMember<'a, F>)>,
     /// The words of the forks that were made.
     pub(crate) fired: Vec<&'static str>,
     /// Why a fork that must succeed has failed.
@@ -58,9 +58,9 @@ impl<'a, F: Factory> Forks<'a, F> {
         Self { factory, settings, objects, now_ms, clusters, fired, failure: None }
     }
 
-    fn open(&self, directory: Directory, has_backup: bool) -> Option<Single<'a, F>> {
+    fn open(&self, directory: Directory, has_backup: bool) -> Option<SingleMember<'a, F>> {
         let settings = Settings { seed: sample(self.now_ms, 0, 0, 0), ..self.settings };
-        Single::open(
+        SingleMember::open(
             self.factory,
             directory,
             has_backup.then(|| Backup::new(settings)),
@@ -135,7 +135,7 @@ impl<'a, F: Factory> Forks<'a, F> {
         // A restore takes the last cluster that has written a backup.
         let mut ancestors = std::iter::successors(Some(of), |it| self.clusters[*it].0.parent);
         let of = ancestors.find(|it| !is_restored || self.clusters[*it].0.has_backup).unwrap_or(0);
-        let (parent, Single { directory, .. }) = &self.clusters[of];
+        let (parent, SingleMember { directory, .. }) = &self.clusters[of];
         // The first state has a revision of the cluster before.
         let at = parent.states.len().saturating_sub(behind.saturating_add(1)).max(1);
         let (_, revision, store) = parent.states[at].clone();
@@ -192,7 +192,7 @@ impl<'a, F: Factory> Forks<'a, F> {
     }
 
     /// Lets a new cluster lead, and all that run write.
-    fn begin(&mut self, cluster: Cluster, mut single: Single<'a, F>) {
+    fn begin(&mut self, cluster: Cluster, mut single: SingleMember<'a, F>) {
         single.lead();
         self.clusters.push((cluster, single));
         for round in 0..=WRITES {

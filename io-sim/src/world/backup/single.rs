@@ -32,7 +32,7 @@ pub(crate) struct Directory {
 }
 
 /// The member, while it runs.
-pub(crate) struct Single<'a, F: Factory> {
+pub(crate) struct SingleMember<'a, F: Factory> {
     factory: &'a F,
     pub(crate) directory: Directory,
     state: F::State,
@@ -60,7 +60,7 @@ fn member_in(view: &View, id: MemberId) -> Option<&Member> {
     view.facts().members.iter().find(|it| it.id == id.get())
 }
 
-impl<'a, F: Factory> Single<'a, F> {
+impl<'a, F: Factory> SingleMember<'a, F> {
     /// Opens a directory at this time of day.
     pub(crate) fn open(
         factory: &'a F,

@@ -2,7 +2,7 @@
 //! the operator was told so and insisted.
 //!
 //! The other oracles follow one history from its first entry. This one knows only which entries are
-//! committed, so it goes on after each recovery and restore. No limit excuses it.
+//! committed, so it goes on after each recovery and restore. No exception excuses it.
 
 use std::collections::BTreeMap;
 
@@ -27,35 +27,42 @@ const NOTICED_WITHIN: u64 = 100 * MILLISECOND;
 /// The committed entries of the history that counts.
 #[derive(Debug, Default)]
 pub(crate) struct Commits {
-    /// The term of each entry, and the term in which a member first knew it to be committed.
-    entries: BTreeMap<LogIndex, (Term, Term)>,
+    entries: BTreeMap<LogIndex, CommittedEntry>,
     /// The highest revision that any member has shown.
     pub(crate) revision_max: i64,
     /// The number of recoveries and restores so far.
     pub(crate) remedies: u64,
-    raises: Vec<Raise>,
+    raises: Vec<RevisionBump>,
 }
 
-/// A recovery or a restore has chosen its first revision.
 #[derive(Debug)]
-struct Raise {
+struct CommittedEntry {
+    term: Term,
+    /// The term in which a member first knew that the entry is committed.
+    committed_in: Term,
+}
+
+/// A recovery or a restore has raised the revision, so that clients see none twice.
+#[derive(Debug)]
+struct RevisionBump {
     time_of_day_ms: u64,
     /// The highest revision that any member had shown until then.
     shown_before: i64,
 }
 
-/// The part that a machine has had in elections.
+/// What a machine has learned and done in elections.
 #[derive(Debug, Default)]
-pub(crate) struct Ballot {
-    shown: Vec<Shown>,
-    /// When it last asked whether it could be elected.
-    stood_at: u64,
+pub(crate) struct ElectionRecord {
+    shown: Vec<ReportedProgress>,
+    /// When it last sent a pre-vote.
+    pre_vote_at: u64,
+    /// The candidate and the term of its last vote.
     vote: (MemberId, Term),
 }
 
-/// The entries that a machine has shown to a process without a leader.
+/// The applied index that the machine `holder` has reported to a process without a leader.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shown {
+pub(crate) struct ReportedProgress {
     holder: usize,
     /// The run of the holder's process.
     run: u64,
@@ -63,7 +70,7 @@ pub(crate) struct Shown {
     at: u64,
 }
 
-impl Ballot {
+impl ElectionRecord {
     pub(crate) fn forget_shown(&mut self) {
         self.shown.clear();
     }
@@ -74,7 +81,7 @@ impl Commits {
     pub(crate) fn cut_after(&mut self, index: LogIndex) {
         self.entries.split_off(&index.next());
         // A survivor may be in an earlier term than the members that it leaves behind.
-        self.entries.values_mut().for_each(|(term, committed_in)| *committed_in = *term);
+        self.entries.values_mut().for_each(|entry| entry.committed_in = entry.term);
         self.remedies += 1;
     }
 
@@ -83,13 +90,13 @@ impl Commits {
     /// Only the time of day puts it beyond an earlier raise that this data lacks. If its clock is
     /// behind that of the earlier one, the manual allows it to repeat the revisions since then.
     pub(crate) fn note_raise(&mut self, known: i64, time_of_day_ms: u64) {
-        let is_hidden = |earlier: &&Raise| {
+        let is_hidden = |earlier: &&RevisionBump| {
             known <= earlier.shown_before && time_of_day_ms <= earlier.time_of_day_ms
         };
         if let Some(earlier) = self.raises.iter().find(is_hidden) {
             self.revision_max = earlier.shown_before;
         }
-        self.raises.push(Raise { time_of_day_ms, shown_before: self.revision_max });
+        self.raises.push(RevisionBump { time_of_day_ms, shown_before: self.revision_max });
     }
 
     /// The last committed entry that this machine has.
@@ -98,7 +105,7 @@ impl Commits {
         let beginning = log.beginning();
         let entries = log.copy(&beginning).map(|log| log.entries).unwrap_or_default();
         let is_committed =
-            |entry: &&Entry| self.entries.get(&entry.index).is_some_and(|it| it.0 == entry.term);
+            |entry: &&Entry| self.entries.get(&entry.index).is_some_and(|it| it.term == entry.term);
         entries.iter().rfind(is_committed).map_or(beginning.index, |entry| entry.index)
     }
 }
@@ -117,8 +124,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let committed_in = self.nodes[node].role.term;
         // No leader has written those of the first term.
         for Entry { index, term, .. } in entries.iter().filter(|entry| entry.term > Term(1)) {
-            let known = self.commits.entries.entry(*index).or_insert((*term, committed_in)).0;
-            if known != *term {
+            let entry = CommittedEntry { term: *term, committed_in };
+            if self.commits.entries.entry(*index).or_insert(entry).term != *term {
                 let what = format!("member {member} commits a second entry {index}");
                 return self.object(Verdict::Correctness, "raft", what);
             }
@@ -126,32 +133,32 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// The entries that a machine shows to others at this moment. An only voter may be an old copy.
-    pub(crate) fn shown_by(&self, holder: usize) -> Option<Shown> {
+    pub(crate) fn shown_by(&self, holder: usize) -> Option<ReportedProgress> {
         let machine = &self.nodes[holder];
         let facts = machine.view.as_ref().filter(|_| machine.serves_clients())?.facts();
         let run = machine.host.run;
         let applied = facts.applied;
         let at = self.now();
-        (facts.voters().count() > 1).then_some(Shown { holder, run, applied, at })
+        (facts.voters().count() > 1).then_some(ReportedProgress { holder, run, applied, at })
     }
 
-    pub(crate) fn note_shown(&mut self, node: usize, shown: Option<Shown>) {
+    pub(crate) fn note_shown(&mut self, node: usize, shown: Option<ReportedProgress>) {
         let at = self.now();
         let machine = &mut self.nodes[node];
         let (Some(shown), Some(view)) = (shown, &machine.view) else { return };
-        let earlier = &mut machine.host.ballot.shown;
+        let earlier = &mut machine.host.elections.shown;
         let is_news = earlier.iter().all(|it| it.run != shown.run || it.applied < shown.applied);
         if is_news && machine.role.leader.is_none() && view.facts().role.leader.is_none() {
-            earlier.push(Shown { at, ..shown });
+            earlier.push(ReportedProgress { at, ..shown });
         }
     }
 
     pub(crate) fn note_vote(&mut self, node: usize, sent: Sent) {
         let now = self.now();
-        let ballot = &mut self.nodes[node].host.ballot;
+        let elections = &mut self.nodes[node].host.elections;
         match sent.kind {
-            MessageType::MsgPreVote => ballot.stood_at = now,
-            MessageType::MsgVoteResp if !sent.reject => ballot.vote = (sent.to, sent.term),
+            MessageType::MsgPreVote => elections.pre_vote_at = now,
+            MessageType::MsgVoteResp if !sent.reject => elections.vote = (sent.to, sent.term),
             _ => {}
         }
     }
@@ -166,7 +173,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let term = leader.role.term;
         let held = self.commits.last_held(leader);
         let mut lacking = self.commits.entries.range(held.next()..);
-        let lacking = lacking.find(|(_, (_, committed_in))| *committed_in < term);
+        // Raft promises a leader only the entries that were committed in earlier terms.
+        let lacking = lacking.find(|(_, entry)| entry.committed_in < term);
         let Some((&index, _)) = lacking.filter(|_| leader.disk.log.is_idle()) else { return };
         let what = format!("leader {id} of term {term} lacks committed entry {index}");
         match self.find_ignored_holder(node, index) {
@@ -185,11 +193,12 @@ impl<F: Factory, O: Observer> World<F, O> {
             _ => None,
         });
         let winner = &self.nodes[leader];
-        let due = winner.host.ballot.stood_at.saturating_sub(NOTICED_WITHIN + delay.unwrap_or(0));
+        let due =
+            winner.host.elections.pre_vote_at.saturating_sub(NOTICED_WITHIN + delay.unwrap_or(0));
         let has_voted =
-            |voter: &&Node<F>| voter.host.ballot.vote == (winner.id(), winner.role.term);
+            |voter: &&Node<F>| voter.host.elections.vote == (winner.id(), winner.role.term);
         let voters = self.nodes.iter().filter(has_voted).chain([winner]);
-        let mut shown = voters.flat_map(|voter| &voter.host.ballot.shown);
+        let mut shown = voters.flat_map(|voter| &voter.host.elections.shown);
         let ignored = shown.find(|shown| {
             let holder = &self.nodes[shown.holder];
             shown.at < due

@@ -66,9 +66,9 @@ enum Stage {
     Abandoned,
 }
 
-/// The progress of the calm part of a run.
+/// The progress of the last part of a run, which has neither faults nor load.
 #[derive(Debug, Default)]
-pub(crate) struct Calm {
+pub(crate) struct QuietPhase {
     stage: Stage,
     pub(crate) trials: LeadershipTrials,
     /// When a request could last get lost: before the quorum had a leader, or by a snapshot.
@@ -81,7 +81,7 @@ pub(crate) struct Calm {
     stored_bytes: u64,
 }
 
-impl Calm {
+impl QuietPhase {
     /// Whether the operator must leave the cluster alone.
     pub(crate) fn has_begun(&self) -> bool {
         self.stage != Stage::Waiting
@@ -91,7 +91,8 @@ impl Calm {
 impl<F: Factory, O: Observer> World<F, O> {
     /// The largest drift of a clock, in parts per million.
     fn drift_ppm(&self) -> u64 {
-        let drifts = self.inside().map(|node| self.nodes[node].clock.drift_ppm().unsigned_abs());
+        let drifts =
+            self.surviving_members().map(|node| self.nodes[node].clock.drift_ppm().unsigned_abs());
         drifts.max().unwrap_or(0).into()
     }
 
@@ -163,7 +164,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             Stage::Moving | Stage::Calling(_) => true,
             Stage::Moved(at) => self.is_leader_new(at),
             Stage::Called(at) => {
-                let mut views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
+                let mut views =
+                    self.surviving_members().filter_map(|node| self.nodes[node].view.as_ref());
                 self.compaction_time().is_some_and(|time| now < at + time)
                     && views.any(|view| view.kv().compacted() < view.kv().revision())
             }
@@ -181,7 +183,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let lacks = |other: usize| other != node && self.nodes[other].acknowledged < index;
         if !matches!(self.calm.stage, Stage::Waiting | Stage::Silent(_))
             && self.nodes[node].role.is_leader
-            && self.inside().any(lacks)
+            && self.surviving_members().any(lacks)
         {
             self.calm.stage = Stage::Abandoned;
             self.tell_shell(&ShellObservation::Calm { quorum: &[], within: Duration::ZERO });
@@ -230,12 +232,12 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn stored_bytes(&self) -> u64 {
-        self.inside().map(|node| self.nodes[node].disk.store.snapshot().bytes()).sum()
+        self.surviving_members().map(|node| self.nodes[node].disk.store.snapshot().bytes()).sum()
     }
 
     fn rest(&self) -> Rest {
-        let is_complete = self.inside().count() == self.member_list.members.len();
-        let rules = self.inside().map(|node| self.nodes[node].config.rules_known).min();
+        let is_complete = self.surviving_members().count() == self.member_list.members.len();
+        let rules = self.surviving_members().map(|node| self.nodes[node].config.rules_known).min();
         let is_older = |it: &Setup| matches!(it, Setup::OlderReports { .. });
         let heartbeat = self.shortest(self.leader_config().heartbeat_interval);
         Rest {
@@ -263,7 +265,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             let mut members = self.member_list.members.iter();
             members.any(|it| it.id == self.nodes[*node].id().get() && MemberKind::of(it).votes())
         };
-        self.inside().filter(votes).collect()
+        self.surviving_members().filter(votes).collect()
     }
 
     fn pick_voter(&mut self) -> usize {
@@ -302,7 +304,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let call = self.next_call();
         let Some(operation) = self.calm_operation(number, node, call) else {
             self.calm.stage = Stage::Called(self.now());
-            self.phase = Phase::Resting(self.now());
+            self.phase = Phase::ExpiringLeases(self.now());
             return;
         };
         self.calm.stage = Stage::Calling(number);
@@ -326,7 +328,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             8 => Request::LeaseRevoke(pb::LeaseRevokeRequest { id }),
             // An automatic compaction that the run does not wait for must find nothing to do.
             10 if compacts_later => {
-                let views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
+                let views =
+                    self.surviving_members().filter_map(|node| self.nodes[node].view.as_ref());
                 let revision = views.map(|view| view.kv().revision().get()).max()?;
                 Request::Compact(pb::CompactionRequest { revision, physical: false })
             }

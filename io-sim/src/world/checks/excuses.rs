@@ -1,11 +1,17 @@
-//! The limits of `docs/identity.md`, which alone excuse a failure.
+//! The exceptions to Quorate's guarantees. Nothing else excuses a violation.
+//!
+//! An exception is a situation in which no member knows enough to act safely, such as the loss of
+//! most disks. `docs/identity.md` lists them under the names `limit-...`. The simulator sees all
+//! machines, so it can tell when a run gets into one, and from then on it tolerates the violations
+//! that the manual names as consequences.
 //!
 //! ```text
-//!   crossed --an objection that the limit concerns--> excused --faults end--> remedy --> judged
+//!   exception --a violation that it covers--> excused --faults end--> remedy --> checked again
 //! ```
 //!
-//! No limit keeps a fault away, and none excuses a panic. All that clients saw before the crossing
-//! is still checked. The operator's [remedy](crate::world::operations::remedies) ends the excuse.
+//! Faults are injected whether or not they lead to an exception, and no exception excuses a panic.
+//! All that clients saw before it is still checked. The operator's
+//! [remedy](crate::world::operations::remedies), a recovery or a restore, ends the excuse.
 
 use quorate_core::ids::{MemberId, Term};
 use quorate_core::time::Time;
@@ -14,14 +20,14 @@ use quorate_proto::raftpb::MessageType;
 
 use crate::world::driver::World;
 use crate::world::factory::Factory;
-use crate::world::faults::impostors::Stray;
-use crate::world::faults::losses::Lost;
+use crate::world::faults::impostors::Impostor;
+use crate::world::faults::losses::LossKind;
 use crate::world::observe::{Observer, Sent, Verdict, Violation};
 use crate::world::shell_observation::ShellObservation;
 
 /// The oracles that demand progress, which needs a majority.
 const NEED_MAJORITY: [&str; 5] = ["join", "leader", "liveness", "served", "settled"];
-/// The oracles that take all members for those of one history.
+/// The oracles that assume that all members share one history of committed entries.
 const NEED_ONE_HISTORY: [&str; 11] = [
     "admin",
     "agreement",
@@ -36,9 +42,9 @@ const NEED_ONE_HISTORY: [&str; 11] = [
     "restore",
 ];
 
-/// A row of the manual's table.
+/// An exception to the guarantees: one row of the table in `docs/identity.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Limit {
+pub(crate) enum Exception {
     /// The voters that have their data are no majority. It excuses only that the cluster waits.
     LostMajority,
     /// An emptied machine has taken part, and had reached nobody that knew its earlier disk.
@@ -49,7 +55,14 @@ pub(crate) enum Limit {
     Copy,
 }
 
-impl Limit {
+/// The exception that a run is in.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ActiveException {
+    kind: Exception,
+    since: u64,
+}
+
+impl Exception {
     /// Its name in the manual, and among the counts of a run.
     const fn word(self) -> &'static str {
         match self {
@@ -60,8 +73,8 @@ impl Limit {
         }
     }
 
-    /// Whether the manual names this among the consequences.
-    fn concerns(self, violation: &Violation) -> bool {
+    /// Whether the manual names this violation among the exception's consequences.
+    fn covers(self, violation: &Violation) -> bool {
         let Violation { verdict, oracle, .. } = violation;
         match verdict {
             Verdict::Liveness => NEED_MAJORITY.contains(oracle),
@@ -74,117 +87,150 @@ impl Limit {
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
-    pub(crate) fn cross(&mut self, limit: Limit) {
-        if self.crossed.is_none() && self.violation.is_none() {
-            self.note(None, || format!("! {}", limit.word()));
-            self.crossed = Some((limit, self.now()));
+    /// Notes that the run has got into an exception. Only the first since the last remedy counts.
+    pub(crate) fn enter_exception(&mut self, exception: Exception) {
+        if self.exception.is_none() && self.violation.is_none() {
+            self.note(None, || format!("! {}", exception.word()));
+            self.exception = Some(ActiveException { kind: exception, since: self.now() });
         }
     }
 
-    /// A process has decided who it is. Notes whether it could know of that member's lost disk.
+    /// Called when a process has decided which member it is. Notes whether a peer has told it by
+    /// then that this member had another disk. If so, the loss of that disk is no exception.
     pub(crate) fn note_told_of_loss(&mut self, node: usize) {
         let member = &self.nodes[node];
-        if let Some(Lost::Disk { is_told }) =
-            self.losses.get_mut(&member.id()).map(|it| &mut it.what)
+        if let Some(LossKind::Disk { knows_of_loss }) =
+            self.losses.get_mut(&member.id()).map(|loss| &mut loss.what)
         {
-            *is_told |= member.host.told_of.contains(&member.id());
+            *knows_of_loss |= member.host.told_of.contains(&member.id());
         }
     }
 
-    /// Notes if a member promises something that its lost disk may contradict.
+    /// Enters an exception if a member that cannot know of its loss sends a vote or an
+    /// acknowledgement which may contradict what it had promised before the loss.
     pub(crate) fn note_promise(&mut self, node: usize, sent: Sent) {
         use MessageType::{MsgAppResp, MsgHeartbeatResp, MsgVote, MsgVoteResp};
         let Some(loss) = self.losses.get(&sent.from).filter(|_| !sent.reject) else { return };
-        let votes = matches!(sent.kind, MsgVote | MsgVoteResp);
-        let follows_deposed =
+        let is_vote = matches!(sent.kind, MsgVote | MsgVoteResp);
+        let may_vote_twice = is_vote && sent.term <= loss.term;
+        // With a shortened log, it may elect a candidate that lacks committed entries.
+        let votes_with_lost_entries = is_vote && self.lacks_data(node);
+        // It has forgotten a higher term, so it may help an old leader to commit.
+        let follows_deposed_leader =
             matches!(sent.kind, MsgAppResp | MsgHeartbeatResp) && sent.term < loss.term;
-        let may_contradict = votes && (self.lacks_data(node) || sent.term <= loss.term);
+        if !(may_vote_twice || votes_with_lost_entries || follows_deposed_leader) {
+            return;
+        }
         match loss.what {
-            _ if !may_contradict && !follows_deposed => {}
-            Lost::Disk { is_told: false } => self.cross(Limit::UnnoticedLoss),
-            Lost::NewestData { is_elsewhere: false } => self.cross(Limit::Rollback),
-            Lost::Disk { .. } | Lost::NewestData { .. } | Lost::Rows => {}
+            LossKind::Disk { knows_of_loss: false } => {
+                self.enter_exception(Exception::UnnoticedLoss)
+            }
+            LossKind::NewestData { is_held_by_others: false } => {
+                self.enter_exception(Exception::Rollback)
+            }
+            // The member knows of the loss, all others have the data, or its log is intact.
+            LossKind::Disk { .. } | LossKind::NewestData { .. } | LossKind::Rows => {}
         }
     }
 
-    /// Notes if a copy leads while its original is down. An only voter needs no message for that.
+    /// Enters an exception if an impostor leads. A sole voter elects itself without a message, so
+    /// [`Self::note_taken`] would miss it.
     pub(crate) fn note_role(&mut self, node: usize) {
-        let copy = &self.nodes[node];
-        if copy.host.stray == Some(Stray::Copy)
-            && copy.role.is_leader
-            && self.machine_of(copy.config.member).is_some_and(|it| !self.nodes[it].is_up())
-        {
-            self.cross(Limit::Copy);
+        let process = &self.nodes[node];
+        if !process.role.is_leader {
+            return;
         }
-        if self.nodes[node].host.stray == Some(Stray::LeftOut) && self.nodes[node].role.is_leader {
-            self.cross(Limit::Rollback);
+        let is_original_down =
+            || self.machine_of(process.config.member).is_some_and(|at| !self.nodes[at].is_up());
+        match process.host.impostor {
+            Some(Impostor::Copy) if is_original_down() => self.enter_exception(Exception::Copy),
+            Some(Impostor::LeftOut) => self.enter_exception(Exception::Rollback),
+            _ => {}
         }
     }
 
-    /// Notes that machine `at` takes a message of machine `from`.
+    /// Called when machine `at` accepts a message of machine `from`. Enters an exception if one of
+    /// them is an impostor, and the receiver has no means to notice that.
     pub(crate) fn note_taken(&mut self, at: usize, from: usize, kind: Option<MessageType>) {
+        // A pre-vote changes no term, vote or log at its receiver.
+        if kind == Some(MessageType::MsgPreVote) {
+            return;
+        }
         let sender = &self.nodes[from];
         let receiver = &self.nodes[at];
-        match (sender.host.stray, receiver.host.stray) {
-            _ if kind == Some(MessageType::MsgPreVote) => {}
-            (Some(Stray::Copy), None) | (None, Some(Stray::Copy)) => self.cross(Limit::Copy),
-            (Some(Stray::Fork(last)), None) if receiver.applied.0 <= last => {
-                self.cross(Limit::Rollback);
+        let has_applied_beyond = |fork_point| receiver.applied.index > fork_point;
+        let has_log_of_its_own = || receiver.disk.log.last().get() > 1;
+        match (sender.host.impostor, receiver.host.impostor) {
+            (Some(Impostor::Copy), None) | (None, Some(Impostor::Copy)) => {
+                self.enter_exception(Exception::Copy)
             }
-            (None, Some(Stray::Mistaken)) if receiver.disk.log.last().get() <= 1 => {
-                self.cross(Limit::UnnoticedLoss);
+            (Some(Impostor::Fork(fork_point)), None) if !has_applied_beyond(fork_point) => {
+                self.enter_exception(Exception::Rollback);
+            }
+            (None, Some(Impostor::Mistaken)) if !has_log_of_its_own() => {
+                self.enter_exception(Exception::UnnoticedLoss);
             }
             _ => {}
         }
     }
 
-    /// Whether lost disks and machines leave no majority: of the newest voters, or of those that
-    /// a voter with the longest log knows.
+    /// Whether so many disks or machines are lost that no leader can be elected.
+    ///
+    /// The newest membership is not the only one that counts. An election needs a candidate with
+    /// the longest log, and that candidate asks the voters that it knows itself.
     pub(crate) fn has_lost_majority(&self) -> bool {
+        // Term 1 has only the entries with which a cluster is founded.
         let has_entry_of_leader = |node: usize| self.nodes[node].disk.log.last_term() > Term(1);
-        let has_begun = (0..self.nodes.len()).any(has_entry_of_leader);
-        let is_late_founder = |node: usize| has_begun && !has_entry_of_leader(node);
-        let is_whole = |node: &usize| {
-            self.is_inside(*node) && !self.lacks_data(*node) && !is_late_founder(*node)
-        };
-        let whole = |members: &[pb::Member]| -> Vec<usize> {
-            let voters = members.iter().filter(|member| !member.is_learner);
-            voters.filter_map(|it| self.machine_of(MemberId(it.id))).filter(is_whole).collect()
+        let has_had_leader = (0..self.nodes.len()).any(has_entry_of_leader);
+        let is_unreached_founder = |node: usize| has_had_leader && !has_entry_of_leader(node);
+        let has_data = |node: &usize| {
+            self.is_surviving(*node) && !self.lacks_data(*node) && !is_unreached_founder(*node)
         };
         let lacks_majority = |members: &[pb::Member]| {
-            2 * whole(members).len() <= members.iter().filter(|it| !it.is_learner).count()
+            let voters = || members.iter().filter(|member| !member.is_learner);
+            let machines = voters().filter_map(|voter| self.machine_of(MemberId(voter.id)));
+            2 * machines.filter(has_data).count() <= voters().count()
         };
-        let all = || (0..self.nodes.len()).filter(is_whole).map(|node| &self.nodes[node]);
-        let longest = all().map(|member| member.disk.log.last()).max();
-        let mut best = all().filter(|member| Some(member.disk.log.last()) == longest);
+        let survivors = || (0..self.nodes.len()).filter(has_data).map(|node| &self.nodes[node]);
+        let longest_log = survivors().map(|member| member.disk.log.last()).max();
+        let no_candidate_has_majority = || {
+            survivors()
+                .filter(|member| Some(member.disk.log.last()) == longest_log)
+                .all(|candidate| lacks_majority(&candidate.known))
+        };
+        // If every fault has respected the quorum, a lost majority is the cluster's own doing.
         self.has_risked_quorum
-            && (lacks_majority(&self.member_list.members)
-                || best.all(|member| lacks_majority(&member.known)))
+            && (lacks_majority(&self.member_list.members) || no_candidate_has_majority())
     }
 
-    /// Ends the run with this violation, unless a limit excuses it. Returns whether one does.
-    pub(crate) fn object_unless_excused(&mut self, violation: Violation) -> bool {
-        let crossed = self.crossed.map(|(limit, _)| limit);
-        let limit = crossed.or_else(|| self.has_lost_majority().then_some(Limit::LostMajority));
-        let Some(limit) = limit.filter(|limit| limit.concerns(&violation)) else {
+    /// Ends the run with this violation, unless an exception excuses it. Returns whether one does.
+    pub(crate) fn report_unless_excused(&mut self, violation: Violation) -> bool {
+        let entered = self.exception.map(|active| active.kind);
+        let exception =
+            entered.or_else(|| self.has_lost_majority().then_some(Exception::LostMajority));
+        let Some(exception) = exception.filter(|exception| exception.covers(&violation)) else {
             self.violation.get_or_insert(violation);
             return false;
         };
-        if !std::mem::replace(&mut self.is_excused, true) {
-            self.note(None, || format!("! {} excuses: {}", limit.word(), violation.what));
-            self.count_fired(limit.word());
+        if !self.is_excused {
+            self.is_excused = true;
+            self.note(None, || format!("! {} excuses: {}", exception.word(), violation.what));
+            self.count_fired(exception.word());
         }
         self.end_first_history();
         true
     }
 
-    /// Lets the oracles give their verdict on the history that they have followed from its first
-    /// entry. It may part here, or a recovery or a restore may replace it.
+    /// Asks the oracles, once, for their verdict on the history that they have followed from its
+    /// first entry. After this, it may fork, or a recovery or a restore may replace it.
     pub(crate) fn end_first_history(&mut self) {
-        let since = Time(self.crossed.map_or(self.now(), |(_, at)| at));
+        if self.has_ended_first_history {
+            return;
+        }
+        self.has_ended_first_history = true;
+        let since = Time(self.exception.map_or(self.now(), |active| active.since));
         let seen = ShellObservation::HistoryParted { since };
-        if !std::mem::replace(&mut self.has_parted, true)
-            && let Some(observer) = &mut self.observer
+        if let Some(observer) = &mut self.observer
             && let Err(violation) = observer.observe_shell(Time(self.queue.now()), &seen)
         {
             self.violation.get_or_insert(violation);
@@ -228,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn limit_excuses_only_the_oracles_that_it_concerns_and_no_panic() {
+    fn exception_excuses_only_the_oracles_that_it_covers_and_no_panic() {
         let lost_write = (8, Verdict::Correctness, "raft");
         assert_eq!(failure(3, &[lost_write]), None);
         assert_eq!(failure(2, &[lost_write]), Some("raft"));

@@ -45,7 +45,7 @@ pub(crate) fn check_leader(roles: &[Role], quorum: &[MemberId]) -> Result<(), St
     let first = roles.first().map(|role| (role.term, role.leader));
     let is_agreed = roles.iter().all(|role| Some((role.term, role.leader)) == first);
     let leader = first.and_then(|(_, leader)| leader);
-    let is_inside = leader.is_some_and(|leader| quorum.contains(&leader));
+    let is_surviving = leader.is_some_and(|leader| quorum.contains(&leader));
     let is_led = roles.iter().filter(|role| role.is_leader).count() == 1;
     let stance = |(member, Role { term, leader, is_leader }): (&MemberId, &Role)| match leader {
         _ if *is_leader => format!("member {member} leads in term {term}"),
@@ -56,7 +56,7 @@ pub(crate) fn check_leader(roles: &[Role], quorum: &[MemberId]) -> Result<(), St
         let stances = Vec::from_iter(quorum.iter().zip(roles).map(stance)).join(", ");
         format!("no leader for 10 election timeouts: {stances}")
     };
-    (is_agreed && is_inside && is_led).then_some(()).ok_or_else(objection)
+    (is_agreed && is_surviving && is_led).then_some(()).ok_or_else(objection)
 }
 
 /// Checks that all keys were put.

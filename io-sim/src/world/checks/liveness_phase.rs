@@ -1,24 +1,21 @@
-//! The second half of a run: faults are over within a quorum, and the cluster must recover.
+//! The second half of a run: faults end for a quorum of machines, and the cluster must recover.
+//! Those machines "survive". The others are "lost": their faults stay for good.
 //!
-//! ```text
-//!   Faults --Heal--> Electing --one leader--> Serving --all served--> Settling --equal--> Resting
-//!            10 election timeouts       60 s                    60 s            longest TTL
-//! ```
+//! | Phase | It ends when | Time for that |
+//! |---|---|---|
+//! | `Resizing` | a cluster with `--join` has reached its size | |
+//! | `Electing` | there is one leader | 10 election timeouts |
+//! | `Serving` | all clients are served | 60 s |
+//! | `Settling` | all members are equal | 60 s after the last planned call |
+//! | `ExpiringLeases` | no lease is left, because no client renews one | the longest TTL |
 //!
-//! A cluster with `--join` first has to reach its size.
+//! The first `Settling` leads to `Idling`, the [check of an idle cluster](super::rest). `Serving`
+//! then begins again, for the operator's [last requests](crate::world::operations::last_requests).
+//! A [quiet phase](super::calm) ends the run.
 //!
-//! The first *Settling* leads to *Idling*, which is the [rest](super::rest). *Serving* then begins
-//! again, for the operator's [last requests](crate::world::operations::last_requests).
-//!
-//! The time of *Settling* begins when clients have made all planned calls. A compaction with a tiny
-//! limit has time for as long as it removes records.
-//!
-//! In the last phase no client renews a lease, so all leases must end; the phase ends when none is
-//! left. Then the [calm](super::calm) follows.
+//! A compaction with a tiny limit has time for as long as it removes records.
 //!
 //! The checks read some facts that members publish. Oracles compare each of those with the log.
-//!
-//! Faults outside the quorum stay for good.
 
 use quorate_core::ids::MemberId;
 use quorate_core::limits::COMPACT_KEYS_MAX;
@@ -30,6 +27,7 @@ use crate::world::client::{Watcher, Worker};
 use crate::world::driver::{Event, MILLISECOND, Phase, World};
 use crate::world::factory::Factory;
 use crate::world::network::Place;
+use crate::world::node::ApplyLag;
 use crate::world::observe::{Observation, Observer, Outcome, Stop, Verdict};
 use crate::world::operations::upkeep::{records_until, superfluous};
 use crate::world::queue::Class;
@@ -38,36 +36,37 @@ use crate::world::queue::Class;
 const CHECK_EVERY: u64 = 100 * MILLISECOND;
 
 impl<F: Factory, O: Observer> World<F, O> {
-    pub(crate) fn is_inside(&self, node: usize) -> bool {
+    /// Whether this machine is not lost for good.
+    pub(crate) fn is_surviving(&self, node: usize) -> bool {
         self.lost >> node & 1 == 0
     }
 
     /// Current members whose machines are not lost.
-    pub(crate) fn inside(&self) -> impl Iterator<Item = usize> {
-        let is_due = |&node: &usize| {
+    pub(crate) fn surviving_members(&self) -> impl Iterator<Item = usize> {
+        let is_surviving_member = |&node: &usize| {
             let id = self.nodes[node].id();
-            self.is_inside(node) && self.nodes[node].is_member() && self.member_list.contains(id)
+            self.is_surviving(node) && self.nodes[node].is_member() && self.member_list.contains(id)
         };
-        (0..self.nodes.len()).filter(is_due)
+        (0..self.nodes.len()).filter(is_surviving_member)
     }
 
     /// Loses the machines outside the plan's quorum, unless the membership needs them.
     fn choose_lost(&mut self) {
         for node in 0..self.nodes.len() {
-            let is_wanted = self.plan.quorum >> node & 1 == 1;
-            if !is_wanted && self.quorum_survives(self.lost | 1 << node) {
+            let must_survive = self.plan.quorum >> node & 1 == 1;
+            if !must_survive && self.quorum_survives(self.lost | 1 << node) {
                 self.lost |= 1 << node;
             }
         }
     }
 
     pub(crate) fn quorum(&self) -> Vec<MemberId> {
-        self.inside().map(|node| self.nodes[node].id()).collect()
+        self.surviving_members().map(|node| self.nodes[node].id()).collect()
     }
 
     /// Whether faults are over for a member.
     pub(crate) fn is_healed(&self, node: usize) -> bool {
-        self.phase != Phase::Faults && self.is_inside(node)
+        self.phase != Phase::Faults && self.is_surviving(node)
     }
 
     /// Ends all faults within the quorum.
@@ -78,10 +77,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.clients.slow_credit = 0;
         // Slow watchers read from now on, not only when their last pause ends.
         (0..self.nodes.len()).for_each(|node| self.return_credit(node, true));
-        self.end_strays();
+        self.end_impostors();
         self.choose_lost();
         for node in 0..self.nodes.len() {
-            if self.is_inside(node) {
+            if self.is_surviving(node) {
                 self.heal_member(node);
             } else if !self.lose_to_full_disk(node) {
                 self.lose_member(node);
@@ -107,7 +106,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let member = &mut self.nodes[node];
         let was_hung = member.disk.pace.is_hung();
         member.disk.pace.heal();
-        member.lag = (0, 0);
+        member.lag = ApplyLag::default();
         member.planned_crash = None;
         member.disk.failing = None;
         // A paused member resumes now, not at the planned end of its pause.
@@ -120,7 +119,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.tell(&Observation::Resumed { member });
         }
         for other in 0..self.nodes.len() {
-            if self.is_inside(other) {
+            if self.is_surviving(other) {
                 self.network.heal(Place::Member(node), Place::Member(other));
             }
         }
@@ -157,10 +156,10 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(crate) fn check_liveness(&mut self) {
         let now = self.now();
         if self.needs_remedy {
-            self.apply_remedy();
+            self.repair_cluster();
         }
         self.start_newcomers();
-        self.dial_around();
+        self.announce_removals();
         match self.phase {
             Phase::Resizing => {
                 if self.has_reached_size() {
@@ -190,8 +189,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             Phase::Settling(until) => match self.check_settled() {
                 Ok(()) if self.awaits_rest() => self.phase = Phase::Idling(now),
                 Ok(()) => {
-                    self.phase =
-                        Phase::Resting(now + liveness_checks::longest_lease_time(&self.plan.shape))
+                    self.phase = Phase::ExpiringLeases(
+                        now + liveness_checks::longest_lease_time(&self.plan.shape),
+                    )
                 }
                 // A member with tight limits may catch up more slowly than clients write.
                 Err(_) if self.clients.workers.iter().any(Worker::has_planned_calls) => {
@@ -201,13 +201,14 @@ impl<F: Factory, O: Observer> World<F, O> {
                 Err(_) => {}
             },
             Phase::Idling(since) => self.advance_rest(since),
-            Phase::Resting(until) if now < until && self.has_leases() => {}
-            Phase::Resting(until)
+            Phase::ExpiringLeases(until) if now < until && self.has_leases() => {}
+            Phase::ExpiringLeases(until)
                 if now < until + liveness_checks::TIMEOUT && self.awaits_calm() => {}
-            Phase::Resting(until) if self.awaits_backup(until + liveness_checks::TIMEOUT) => {}
+            Phase::ExpiringLeases(until)
+                if self.awaits_backup(until + liveness_checks::TIMEOUT) => {}
             // The last leases end now: wait until all members have applied that.
-            Phase::Resting(until) => match self.check_at_rest() {
-                Ok(()) if self.advance_calm() => self.phase = Phase::Resting(now),
+            Phase::ExpiringLeases(until) => match self.check_at_rest() {
+                Ok(()) if self.advance_calm() => self.phase = Phase::ExpiringLeases(now),
                 Ok(()) => self.conclude_all(),
                 Err(_) if self.compaction_grace.lasts(now) => {}
                 Err(what) if now >= until + liveness_checks::TIMEOUT => {
@@ -226,7 +227,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(crate) fn check_backed_up(&self) -> Result<(), String> {
-        self.inside()
+        self.surviving_members()
             .try_for_each(|node| self.backups.check_backed_up(self.now(), &self.nodes[node]))
     }
 
@@ -237,7 +238,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.check_limits_removed()?;
         self.etcd.check_served()?;
         let raised = |node: usize| self.nodes[node].view.as_ref()?.facts().alarms.first().copied();
-        if let Some(alarm) = self.inside().find_map(raised) {
+        if let Some(alarm) = self.surviving_members().find_map(raised) {
             return Err(format!("nobody ends the alarm {alarm:?}"));
         }
         let mut lockers = self.clients.lease_clients.iter().filter_map(|it| it.locker.as_ref());
@@ -250,7 +251,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Checks that all members store the same rows. A digest covers what entries wrote, but not
     /// what a start, a snapshot or a repair left.
     pub(crate) fn check_same_rows(&self) -> Result<(), String> {
-        let stores: Vec<_> = self.inside().map(|node| &self.nodes[node]).collect();
+        let stores: Vec<_> = self.surviving_members().map(|node| &self.nodes[node]).collect();
         for pair in stores.windows(2) {
             let [one, other] = [0, 1].map(|at| pair[at].disk.store.snapshot());
             // Each member has rows of its own in `meta`.
@@ -268,7 +269,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(crate) fn check_leader(&self) -> Result<(), String> {
-        let roles: Vec<_> = self.inside().map(|node| self.nodes[node].role).collect();
+        let roles: Vec<_> = self.surviving_members().map(|node| self.nodes[node].role).collect();
         liveness_checks::check_leader(&roles, &self.quorum())
     }
 
@@ -287,23 +288,24 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Whether any member still has a lease.
     pub(crate) fn has_leases(&self) -> bool {
-        let views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
+        let views = self.surviving_members().filter_map(|node| self.nodes[node].view.as_ref());
         views.into_iter().any(|view| view.facts().leases > 0)
     }
 
     /// Checks that all members are equal and that removed members have stopped.
     pub(crate) fn check_equal(&self) -> Result<(), String> {
-        let is_ghost = |node: &usize| {
+        let runs_after_removal = |node: &usize| {
             let member = &self.nodes[*node];
-            self.is_inside(*node)
+            self.is_surviving(*node)
                 && member.is_up()
                 && self.member_list.removed.contains(&member.id())
         };
-        if let Some(ghost) = (0..self.nodes.len()).find(is_ghost) {
+        if let Some(ghost) = (0..self.nodes.len()).find(runs_after_removal) {
             let id = self.nodes[ghost].id();
             return Err(format!("member {id} was removed, but still runs"));
         }
-        let applied: Vec<_> = self.inside().map(|node| self.nodes[node].applied).collect();
+        let states = self.surviving_members().map(|node| self.nodes[node].applied);
+        let applied: Vec<_> = states.map(|state| (state.index, state.digest)).collect();
         liveness_checks::check_equal(&applied, &self.quorum())
     }
 
@@ -320,7 +322,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// While clients write, automatic compactions may begin faster than those with tight limits
     /// end. So the revision that was the newest at the first call stays the goal.
     fn awaited_compaction(&mut self) -> i64 {
-        let views = self.inside().filter_map(|node| self.nodes[node].view.as_ref());
+        let views = self.surviving_members().filter_map(|node| self.nodes[node].view.as_ref());
         let newest = views.map(|view| view.kv().revision().get()).max().unwrap_or(0);
         *self.compaction_grace.awaited.get_or_insert(newest)
     }
@@ -329,7 +331,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(crate) fn check_compacted(&mut self, revision_max: i64) -> Result<(), String> {
         let mut left = 0;
         let mut checked = Ok(());
-        for member in self.inside().map(|node| &self.nodes[node]) {
+        for member in self.surviving_members().map(|node| &self.nodes[node]) {
             let compacted = member.view.as_ref().map_or(0, |it| it.kv().compacted().get());
             let compacted = compacted.min(revision_max);
             let records = records_until(&member.disk.store.snapshot(), compacted);
@@ -361,8 +363,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         while !self.clients.calls.is_empty() {
             self.abandon_calls();
         }
-        let first = self.inside().next();
-        self.finish_backups(first.map_or(0, |node| self.nodes[node].applied.0.get()));
+        let first = self.surviving_members().next();
+        self.finish_backups(first.map_or(0, |node| self.nodes[node].applied.index.get()));
         let quorum = self.quorum();
         self.tell(&Observation::Finished { quorum });
         self.twins_at_end();

@@ -42,7 +42,7 @@ pub(crate) enum Waiter {
 }
 
 /// A call or a creation of a watch, as a shell with a limiter holds it.
-struct Visit {
+struct CallContext {
     /// The number by which observers know it.
     number: u64,
     client: usize,
@@ -61,7 +61,7 @@ pub(super) struct Admissions {
     swept_at: Time,
     swept_version: u64,
     last_number: u64,
-    calls: BTreeMap<CallId, Visit>,
+    calls: BTreeMap<CallId, CallContext>,
     streams: BTreeMap<StreamId, Watches>,
 }
 
@@ -69,10 +69,10 @@ pub(super) struct Admissions {
 struct Watches {
     /// The messages that the state has not got yet. The first is the creation that waits.
     unread: VecDeque<pb::WatchRequest>,
-    waiting: Option<Visit>,
+    waiting: Option<CallContext>,
     /// The creations without a response, in order.
-    asked: VecDeque<Result<Option<Visit>, Refused>>,
-    open: BTreeMap<i64, Visit>,
+    asked: VecDeque<Result<Option<CallContext>, Refused>>,
+    open: BTreeMap<i64, CallContext>,
 }
 
 fn address_of(client: usize) -> Ipv4Addr {
@@ -96,7 +96,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         Some(own)
     }
 
-    /// A member without a limiter or a view admits everything, without a visit.
+    /// A member without a limiter or a view admits everything, without a `CallContext`.
     fn begin_visit(
         &mut self,
         client: usize,
@@ -104,7 +104,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         user: String,
         timeout: Option<Duration>,
         asked: Asked<'_>,
-    ) -> Option<Visit> {
+    ) -> Option<CallContext> {
         let view = self.nodes[node].view.clone()?;
         let own = self.admissions_of(node)?;
         let mut demand = match asked {
@@ -118,10 +118,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         let is_concerned = Limiter::is_concerned(view.facts(), &user, &demand);
         let ticket = is_concerned.then(|| Ticket::new(own.clock, who, &demand, timeout, 0));
         own.last_number += 1;
-        Some(Visit { number: own.last_number, client, user, timeout, demand, ticket })
+        Some(CallContext { number: own.last_number, client, user, timeout, demand, ticket })
     }
 
-    fn decide(&mut self, node: usize, visit: &mut Visit, asked: Asked<'_>) -> Decision {
+    fn decide(&mut self, node: usize, context: &mut CallContext, asked: Asked<'_>) -> Decision {
         let admitted = Decision::Admit { reported: None };
         let Some(view) = self.nodes[node].view.clone() else { return admitted };
         let Some(own) = self.admissions_of(node) else { return admitted };
@@ -134,7 +134,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             own.swept_version = facts.limits().version();
             own.limiter.sweep(facts);
         }
-        let Visit { number, client, ref user, timeout, ref demand, ref mut ticket } = *visit;
+        let CallContext { number, client, ref user, timeout, ref demand, ref mut ticket } =
+            *context;
         let admit = |ticket| own.limiter.admit(clock, facts, ticket, demand);
         let decision = ticket.as_mut().map_or(admitted, admit);
         let mut refused_by = None;
@@ -195,12 +196,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         match waiter {
             Waiter::Call(call, operation) => {
                 // Its client may have left.
-                let visit = self.admissions_of(node).and_then(|own| own.calls.remove(&call));
-                visit.into_iter().for_each(|it| self.decide_on_call(node, call, it, &operation));
+                let context = self.admissions_of(node).and_then(|own| own.calls.remove(&call));
+                context.into_iter().for_each(|it| self.decide_on_call(node, call, it, &operation));
             }
             Waiter::Stream(stream) => {
-                let visit = self.watches_of(node, stream).and_then(|it| it.waiting.take());
-                visit
+                let context = self.watches_of(node, stream).and_then(|it| it.waiting.take());
+                context
                     .into_iter()
                     .for_each(|it| self.read_messages(it.client, node, stream, Some(it)));
             }
@@ -222,15 +223,21 @@ impl<F: Factory, O: Observer> World<F, O> {
         let left = |at: u64| Duration::from_nanos(at.saturating_sub(self.now()));
         let timeout = self.told_deadline(call).map(left);
         match self.begin_visit(client, node, user, timeout, Asked::Call(&operation)) {
-            Some(visit) => self.decide_on_call(node, call, visit, &operation),
+            Some(context) => self.decide_on_call(node, call, context, &operation),
             None => self.serve(client, node, ToMember::Call(call, operation)),
         }
     }
 
-    fn decide_on_call(&mut self, node: usize, call: CallId, mut visit: Visit, asked: &Operation) {
-        let decision = self.decide(node, &mut visit, Asked::Call(asked));
-        let client = visit.client;
-        self.clients.admissions.entry(node).or_default().calls.insert(call, visit);
+    fn decide_on_call(
+        &mut self,
+        node: usize,
+        call: CallId,
+        mut context: CallContext,
+        asked: &Operation,
+    ) {
+        let decision = self.decide(node, &mut context, Asked::Call(asked));
+        let client = context.client;
+        self.clients.admissions.entry(node).or_default().calls.insert(call, context);
         match decision {
             Decision::Admit { .. } => self.serve(client, node, ToMember::Call(call, asked.clone())),
             // A member does not hear of a client that has left before its call arrives.
@@ -271,7 +278,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         client: usize,
         node: usize,
         stream: StreamId,
-        mut waiting: Option<Visit>,
+        mut waiting: Option<CallContext>,
     ) {
         while let Some(message) = self.watches_of(node, stream).and_then(|it| it.unread.pop_front())
         {
@@ -280,20 +287,20 @@ impl<F: Factory, O: Observer> World<F, O> {
                 let user = who.clone().unwrap_or_default().user;
                 let asked = Asked::Watch(create);
                 let begin = || self.begin_visit(client, node, user.to_string(), None, asked);
-                let mut visit = waiting.take().or_else(begin);
-                let decision = visit.as_mut().map(|visit| self.decide(node, visit, asked));
+                let mut context = waiting.take().or_else(begin);
+                let decision = context.as_mut().map(|context| self.decide(node, context, asked));
                 let Some(watches) = self.watches_of(node, stream) else { return };
                 match decision {
                     Some(Decision::Wait { pause, .. }) => {
                         watches.unread.push_front(message);
-                        watches.waiting = visit;
+                        watches.waiting = context;
                         return self.readmit_after(node, pause, Waiter::Stream(stream));
                     }
                     Some(Decision::Refuse(refused)) => {
                         watches.asked.push_back(Err(refused));
                         who = Err(REFUSAL);
                     }
-                    Some(Decision::Admit { .. }) | None => watches.asked.push_back(Ok(visit)),
+                    Some(Decision::Admit { .. }) | None => watches.asked.push_back(Ok(context)),
                 }
             }
             self.give_state(node, StateInput::StreamMessage { stream, who, message });
@@ -301,19 +308,19 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(super) fn finish_call(&mut self, node: usize, call: CallId, outcome: &Outcome) {
-        let visit = self.admissions_of(node).and_then(|own| own.calls.remove(&call));
-        let Some(mut visit) = visit else { return };
+        let context = self.admissions_of(node).and_then(|own| own.calls.remove(&call));
+        let Some(mut context) = context else { return };
         let bytes = match outcome {
             Outcome::Range(range) => range.encoded_len(),
             Outcome::Response(Response::Put(put)) => put.encoded_len(),
             Outcome::Response(Response::Txn(txn)) => {
-                visit.demand.follow(txn.succeeded, &Part::all_of(txn));
+                context.demand.follow(txn.succeeded, &Part::all_of(txn));
                 txn.encoded_len()
             }
             _ => 0,
         };
-        self.charge(node, &mut visit, bytes as u64);
-        self.finish_visit(node, visit, Some(outcome));
+        self.charge(node, &mut context, bytes as u64);
+        self.finish_context(node, context, Some(outcome));
     }
 
     /// Follows the frames that begin and end watches. A refusal gets the limit's text.
@@ -326,18 +333,18 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Some(watches) = self.watches_of(node, stream) else { return };
         if !frame.created {
             let ended = frame.canceled.then(|| watches.open.remove(&frame.watch_id)).flatten();
-            return ended.into_iter().for_each(|visit| self.finish_visit(node, visit, None));
+            return ended.into_iter().for_each(|context| self.finish_context(node, context, None));
         }
         match watches.asked.pop_front() {
             Some(Err(refused)) => frame.cancel_reason = refused.text,
-            Some(Ok(Some(visit))) if frame.canceled => {
-                self.finish_visit(node, visit, Some(&Outcome::Refused(Refusal::WatchCanceled)));
+            Some(Ok(Some(context))) if frame.canceled => {
+                self.finish_context(node, context, Some(&Outcome::Refused(Refusal::WatchCanceled)));
             }
-            Some(Ok(Some(mut visit))) => {
+            Some(Ok(Some(mut context))) => {
                 let Some(own) = self.admissions_of(node) else { return };
                 let settle = |ticket| own.limiter.settle(own.clock, ticket, Ending::Unknown);
-                visit.ticket.iter_mut().for_each(settle);
-                own.streams.entry(stream).or_default().open.insert(frame.watch_id, visit);
+                context.ticket.iter_mut().for_each(settle);
+                own.streams.entry(stream).or_default().open.insert(frame.watch_id, context);
             }
             Some(Ok(None)) | None => {}
         }
@@ -347,8 +354,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let watches = self.admissions_of(node).and_then(|own| own.streams.remove(&stream));
         let Some(Watches { waiting, asked, open, .. }) = watches else { return };
         let asked = asked.into_iter().filter_map(|decision| decision.ok()?);
-        for visit in asked.chain(waiting).chain(open.into_values()) {
-            self.finish_visit(node, visit, None);
+        for context in asked.chain(waiting).chain(open.into_values()) {
+            self.finish_context(node, context, None);
         }
     }
 
@@ -356,20 +363,20 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.clients.admissions.get_mut(&node)?.streams.get_mut(&stream)
     }
 
-    fn charge(&mut self, node: usize, visit: &mut Visit, bytes: u64) {
+    fn charge(&mut self, node: usize, context: &mut CallContext, bytes: u64) {
         let member = self.nodes[node].id();
-        let number = visit.number;
-        let ticket = visit.ticket.as_mut().filter(|_| bytes > 0);
+        let number = context.number;
+        let ticket = context.ticket.as_mut().filter(|_| bytes > 0);
         let Some((own, ticket)) = self.admissions_of(node).zip(ticket) else { return };
         let clock = own.clock;
-        own.limiter.charge(clock, ticket, &visit.demand, bytes);
+        own.limiter.charge(clock, ticket, &context.demand, bytes);
         self.tell_shell(&ShellObservation::Charged { member, clock, number, bytes });
     }
 
     /// A watch that was open has no outcome.
-    fn finish_visit(&mut self, node: usize, visit: Visit, outcome: Option<&Outcome>) {
+    fn finish_context(&mut self, node: usize, context: CallContext, outcome: Option<&Outcome>) {
         let member = self.nodes[node].id();
-        let number = visit.number;
+        let number = context.number;
         let Some(own) = self.admissions_of(node) else { return };
         let granted = match outcome {
             Some(Outcome::Response(Response::LeaseGrant(grant))) => Some(grant.id),
@@ -379,10 +386,10 @@ impl<F: Factory, O: Observer> World<F, O> {
             (Some(lease), _) => Ending::Granted(LeaseId(lease)),
             (_, None | Some(Outcome::Unknown)) => Ending::Unknown,
             (_, Some(Outcome::Refused(refusal))) => Ending::of(*refusal),
-            (_, Some(_)) => Ending::Done(&visit.demand),
+            (_, Some(_)) => Ending::Done(&context.demand),
         };
         let clock = own.clock;
-        visit.ticket.into_iter().for_each(|ticket| own.limiter.finish(clock, ticket, ending));
+        context.ticket.into_iter().for_each(|ticket| own.limiter.finish(clock, ticket, ending));
         if let Some(outcome) = outcome {
             self.tell_shell(&ShellObservation::Served { member, clock, number, outcome });
         }

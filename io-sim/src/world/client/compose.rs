@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
 
-use super::request::{Known, delete, op};
+use super::request::{RequestContext, delete, op};
 use crate::world::plan::numbers::{
     Guard, KEEP_LEASE, KEEP_VALUE, NO_LEASE, PREV_KV, SORT_TARGETS, SPAN_ALL,
 };
@@ -22,7 +22,7 @@ pub(super) const KEYS: u64 = 40;
 
 /// A transaction in progress.
 struct Composer<'a> {
-    known: &'a Known<'a>,
+    known: &'a RequestContext<'a>,
     rng: Rng,
     width: u64,
     /// Operations left.
@@ -33,7 +33,7 @@ struct Composer<'a> {
     only_deletes: bool,
 }
 
-impl Known<'_> {
+impl RequestContext<'_> {
     /// A transaction with up to `width` operations in a branch, and `depth` nested levels.
     pub(super) fn compose(&self, dice: u64, width: u64, depth: u64) -> pb::TxnRequest {
         let mut rng = Rng::new(dice, Purpose::Client, PLACE);

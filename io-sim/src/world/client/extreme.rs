@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::compare::{CompareTarget, TargetUnion as Union};
 use quorate_proto::etcdserverpb::request_op;
 
 use super::compose::{KEYS, PLACE};
-use super::request::{Known, op};
+use super::request::{RequestContext, op};
 use crate::world::observe::Operation;
 use crate::world::plan::numbers::{Guard, NO_LEASE, PREV_KV, SPAN_ALL};
 use crate::world::rng::{Purpose, Rng};
@@ -46,7 +46,7 @@ fn unusual_key(rng: &mut Rng) -> Bytes {
     }
 }
 
-impl Known<'_> {
+impl RequestContext<'_> {
     /// A request of any method.
     pub(super) fn extreme(&self, dice: u64) -> Operation {
         let mut rng = Rng::new(dice, Purpose::Client, PLACE + 1);

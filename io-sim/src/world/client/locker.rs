@@ -39,7 +39,7 @@ const LOCKS: [&str; 2] = ["lock", "lock1"];
 const ELECTION: Bytes = Bytes::from_static(b"vote");
 
 /// The result of a procedure.
-enum Done {
+enum ProcedureResult {
     Locked(LockResponse),
     Leads(LeaderKey),
     Left(Bytes),
@@ -47,12 +47,12 @@ enum Done {
     Nothing,
 }
 
-type Next = Step<Result<Done, Failure<Refusal>>>;
-type Begun = (Box<dyn FnMut(Answer<Refusal>) -> Next + Send>, Next);
+type NextStep = Step<Result<ProcedureResult, Failure<Refusal>>>;
+type StartedProcedure = (Box<dyn FnMut(Answer<Refusal>) -> NextStep + Send>, NextStep);
 
 /// A procedure under way.
 struct Run {
-    handle: Box<dyn FnMut(Answer<Refusal>) -> Next + Send>,
+    handle: Box<dyn FnMut(Answer<Refusal>) -> NextStep + Send>,
     /// The first call, if it observes.
     observer: Option<CallId>,
     /// The value that it proclaims.
@@ -90,8 +90,8 @@ pub(crate) struct Locker {
 /// Gives all procedures one type.
 fn begun<T, P>(
     (mut procedure, step): (P, Step<Result<T, Failure<Refusal>>>),
-    done: impl Fn(T) -> Done + Send + 'static,
-) -> Begun
+    done: impl Fn(T) -> ProcedureResult + Send + 'static,
+) -> StartedProcedure
 where
     P: Procedure<Refusal, Yield = Result<T, Failure<Refusal>>> + Send + 'static,
 {
@@ -99,14 +99,14 @@ where
     (Box::new(move |answer| procedure.handle(answer).map(|result| result.map(&done))), step)
 }
 
-fn proclaim(leader: LeaderKey, value: Bytes) -> Begun {
+fn proclaim(leader: LeaderKey, value: Bytes) -> StartedProcedure {
     let request = ProclaimRequest { leader: Some(leader.clone()), value };
-    begun(Proclaim::begin(request), move |_| Done::Leads(leader.clone()))
+    begun(Proclaim::begin(request), move |_| ProcedureResult::Leads(leader.clone()))
 }
 
-fn observe() -> Begun {
+fn observe() -> StartedProcedure {
     let (mut observe, step) = Observe::begin(&LeaderRequest { name: ELECTION });
-    let found = |leader| Ok(Done::Found(leader));
+    let found = |leader| Ok(ProcedureResult::Found(leader));
     (Box::new(move |answer| observe.handle(answer).map(found)), step.map(found))
 }
 
@@ -122,25 +122,34 @@ impl Locker {
     }
 
     /// Gives up a leadership. Only the end of the present one leaves no key behind.
-    fn resign(&mut self, leader: LeaderKey, is_present: bool) -> Begun {
+    fn resign(&mut self, leader: LeaderKey, is_present: bool) -> StartedProcedure {
         self.resigning = Some(leader.clone());
         let key = leader.key.clone();
-        let done = move |_| if is_present { Done::Left(key.clone()) } else { Done::Nothing };
+        let done = move |_| {
+            if is_present { ProcedureResult::Left(key.clone()) } else { ProcedureResult::Nothing }
+        };
         begun(concurrency::resign(ResignRequest { leader: Some(leader) }), done)
     }
 
     /// The next procedure, if one is due, and whether it observes.
-    fn choose(&mut self, lease: i64, value: Bytes, rng: &mut Rng) -> Option<(Begun, bool)> {
+    fn choose(
+        &mut self,
+        lease: i64,
+        value: Bytes,
+        rng: &mut Rng,
+    ) -> Option<(StartedProcedure, bool)> {
         let campaign = |value| {
             let request = CampaignRequest { name: ELECTION, lease, value };
-            begun(Campaign::begin(request), |it| Done::Leads(it.leader.unwrap_or_default()))
+            begun(Campaign::begin(request), |it| {
+                ProcedureResult::Leads(it.leader.unwrap_or_default())
+            })
         };
         let next = match (self.lock.take(), self.leader.take(), rng.below(8)) {
             // The lease will end it.
             (Some(_), _, 0 | 1) | (_, Some(_), 0) => return None,
             (Some(key), _, 2..5) => {
                 let unlock = concurrency::unlock(UnlockRequest { key: key.clone() });
-                begun(unlock, move |_| Done::Left(key.clone()))
+                begun(unlock, move |_| ProcedureResult::Left(key.clone()))
             }
             (_, Some(leader), 1..4) => {
                 self.former = Some(leader.clone());
@@ -153,11 +162,12 @@ impl Locker {
             (_, Some(_), _) => proclaim(self.former.clone()?, value),
             (None, None, 0..3) => {
                 let name = Bytes::from_static(rng.pick(&LOCKS).as_bytes());
-                begun(Lock::begin(LockRequest { name, lease }), Done::Locked)
+                begun(Lock::begin(LockRequest { name, lease }), ProcedureResult::Locked)
             }
-            (None, None, 6) => {
-                begun(concurrency::leader(&LeaderRequest { name: ELECTION }), Done::Found)
-            }
+            (None, None, 6) => begun(
+                concurrency::leader(&LeaderRequest { name: ELECTION }),
+                ProcedureResult::Found,
+            ),
             (None, None, _) => return Some((observe(), true)),
             (lock, None, _) => {
                 self.lock = lock;
@@ -301,7 +311,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.take_step(client, step);
     }
 
-    fn take_step(&mut self, client: usize, step: Next) {
+    fn take_step(&mut self, client: usize, step: NextStep) {
         let Some(number) = self.clients.lease_client_of(client) else { return };
         let node = self.clients.lease_clients[number].node;
         if !matches!(step, Step::Listen | Step::Yield(_)) {
@@ -348,21 +358,21 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Reports what a client was told; `None` for a failure.
-    fn take_result(&mut self, client: usize, done: Option<Done>) {
+    fn take_result(&mut self, client: usize, done: Option<ProcedureResult>) {
         let Some(Locker { run: Some(run), lock, leader, doubtful, .. }) = self.locker(client)
         else {
             return;
         };
         let id = ClientId(client as u32);
         let observer = run.observer;
-        match done.or(run.entered.take().map(Done::Left)) {
-            Some(Done::Locked(LockResponse { key, header })) => {
+        match done.or(run.entered.take().map(ProcedureResult::Left)) {
+            Some(ProcedureResult::Locked(LockResponse { key, header })) => {
                 *lock = Some(key.clone());
                 let revision = header.map_or(0, |header| header.revision);
                 self.count_fired("locked");
                 self.tell(&Observation::Locked { client: id, key, revision });
             }
-            Some(Done::Leads(own)) => {
+            Some(ProcedureResult::Leads(own)) => {
                 let key = own.key.clone();
                 let created = own.rev;
                 let value = (!doubtful.contains(&key)).then(|| run.value.clone());
@@ -372,7 +382,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.count_fired("elected");
                 self.tell_shell(&ShellObservation::Led(&leadership));
             }
-            Some(Done::Found(LeaderResponse { header, kv })) => {
+            Some(ProcedureResult::Found(LeaderResponse { header, kv })) => {
                 let kv = kv.unwrap_or_default();
                 let header = header.unwrap_or_default();
                 let first = if observer.is_some() { kv.mod_revision } else { header.revision };
@@ -382,10 +392,10 @@ impl<F: Factory, O: Observer> World<F, O> {
                     Leader { key: kv.key, created, value: Some(kv.value), revisions, observer };
                 self.tell_shell(&ShellObservation::Led(&leadership));
             }
-            Some(Done::Left(key)) if !doubtful.contains(&key) => {
+            Some(ProcedureResult::Left(key)) if !doubtful.contains(&key) => {
                 self.tell_shell(&ShellObservation::Left { client: id, key: &key });
             }
-            Some(Done::Left(_) | Done::Nothing) | None => {}
+            Some(ProcedureResult::Left(_) | ProcedureResult::Nothing) | None => {}
         }
         match observer {
             Some(_) => self.hand_in(client, Answer::Taken),

@@ -15,10 +15,10 @@ mod admission;
 mod calls;
 mod compose;
 mod extreme;
-mod habits;
 mod locker;
 mod redirects;
 pub(crate) mod request;
+mod settings;
 pub(crate) mod watcher;
 pub(crate) mod worker;
 
@@ -173,7 +173,7 @@ pub(crate) struct Clients {
     /// Members for which a client has asked to raise the alarm CORRUPT.
     pub(crate) alarmed: BTreeSet<u64>,
     /// The calls that the process on each machine has sent away.
-    screens: BTreeMap<usize, redirects::Screen>,
+    screens: BTreeMap<usize, redirects::RedirectState>,
     /// The limiter of the process on each machine that has one.
     admissions: BTreeMap<usize, admission::Admissions>,
 }
@@ -315,7 +315,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         if let Some(open) = self.clients.streams.get_mut(&stream) {
             open.up = sent;
         }
-        if sent.is_none() || before.is_some() && before != sent {
+        let has_connection_changed = before.is_some() && before != sent;
+        if sent.is_none() || has_connection_changed {
             self.break_stream(stream);
         }
     }

@@ -1,4 +1,4 @@
-//! Unfit members send clients away, and these react as their [libraries](super::habits) do.
+//! Unfit members send clients away, and these react as their [libraries](super::settings) do.
 //!
 //! ```text
 //!   call --> unfit member --refused--> pause --> the same request, at the next endpoint
@@ -16,7 +16,7 @@ use quorate_core::member::{Note, StateInput};
 use quorate_core::redirects::{self, Attempt, Kind, Redirects};
 use quorate_core::time::{Duration, Time};
 
-use super::habits::{Connections, GATEWAY, Habits, Route};
+use super::settings::{ClientSettings, Connections, GATEWAY, Route};
 use super::{CallPurpose, OpenCall, ToClient, ToMember};
 use crate::world::driver::{Event, MILLISECOND, World};
 use crate::world::factory::Factory;
@@ -41,14 +41,14 @@ pub(crate) struct Attempts {
 
 /// One process's record of the clients that it may send away.
 #[derive(Default)]
-pub(super) struct Screen {
+pub(super) struct RedirectState {
     redirects: Redirects,
     connections: Connections,
     /// Calls that wait for this member to be fit, and the time on its clock at which they give up.
     held: BTreeMap<CallId, (Time, Operation)>,
 }
 
-impl Screen {
+impl RedirectState {
     fn is_unfit(&self) -> bool {
         self.redirects.unfit_since(Kind::Watch).is_some()
     }
@@ -79,7 +79,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.setup.contains(&Setup::MixedClients {})
     }
 
-    fn screen_at(&mut self, node: usize) -> &mut Screen {
+    fn screen_at(&mut self, node: usize) -> &mut RedirectState {
         self.clients.screens.entry(node).or_default()
     }
 
@@ -101,7 +101,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         };
         let (attempt, age) = self.attempt_of(client, node, kind, attempts);
         let is_mixed = self.has_mixed_clients();
-        let Screen { redirects, connections, .. } = self.screen_at(node);
+        let RedirectState { redirects, connections, .. } = self.screen_at(node);
         let verdict = redirects.handle_attempt(attempt, attempts.map_or(0, |it| it.first.0));
         let hold = redirects.hold(attempt);
         use redirects::Verdict::{Admit, AdmitAsLast, Reconnect};
@@ -154,7 +154,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             ToMember::Call(call, operation) => {
                 let OpenCall { purpose, attempts, .. } = self.clients.calls.get(call)?;
                 let is_screened = matches!(purpose, CallPurpose::Planned(..) | CallPurpose::Lease)
-                    || *purpose == CallPurpose::LogIn && self.has_mixed_clients();
+                    || (*purpose == CallPurpose::LogIn && self.has_mixed_clients());
                 Some((kind_of(operation).filter(|_| is_screened)?, Some(*attempts)))
             }
             ToMember::Open(..) => {
@@ -174,7 +174,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         kind: Kind,
         attempts: Option<Attempts>,
     ) -> (Attempt, Duration) {
-        let Habits { library, from, tells_deadlines, .. } = Habits::of(client, &self.setup);
+        let ClientSettings { library, from, tells_deadlines, .. } =
+            ClientSettings::of(client, &self.setup);
         let left = |it: Attempts| Duration::from_nanos(it.gives_up_at.saturating_sub(self.now()));
         let timeout = attempts.map(left).filter(|_| tells_deadlines);
         let at = self.nodes[node].clock.local(self.now());
@@ -189,7 +190,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Some(open) = self.clients.calls.get_mut(&call) else { return };
         open.attempts.connection = attempt.connection;
         let OpenCall { client, node, attempts: Attempts { first, .. }, .. } = *open;
-        let has_choice = match Habits::of(client, &self.setup).route {
+        let has_choice = match ClientSettings::of(client, &self.setup).route {
             Route::OneEndpoint => false,
             // Renewals have only one round in which they can be told to reconnect.
             Route::Balancer => age >= Redirects::CONNECTION_AGE_MIN && !attempt.kind.is_stream(),
@@ -221,7 +222,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Some(&OpenCall { client, attempts, .. }) = self.clients.calls.get(&call) else {
             return;
         };
-        let Habits { library, route, .. } = Habits::of(client, &self.setup);
+        let ClientSettings { library, route, .. } = ClientSettings::of(client, &self.setup);
         // gRPC for Java repeats a call once.
         if !library.repeats() && attempts.count > 1 {
             return self.conclude(call, refused);
@@ -275,7 +276,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     fn probe_as_gateway(&mut self, node: usize, clock: Time) {
         let serves = |other: usize| {
-            let is_unfit = self.clients.screens.get(&other).is_some_and(Screen::is_unfit);
+            let is_unfit = self.clients.screens.get(&other).is_some_and(RedirectState::is_unfit);
             self.nodes[other].serves_clients() && self.resumes_at(other).is_none() && !is_unfit
         };
         if self.has_mixed_clients() && (0..self.nodes.len()).any(serves) {
@@ -304,7 +305,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.answer(node, call, Outcome::Unknown);
         }
         for stream in streams {
-            let library = Habits::of(self.clients.streams[&stream].client, &self.setup).library;
+            let library =
+                ClientSettings::of(self.clients.streams[&stream].client, &self.setup).library;
             let member = self.nodes[node].id();
             let repeats = library.repeats();
             self.tell_shell(&ShellObservation::WatchesSentAway { member, stream, repeats });
@@ -321,9 +323,9 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// The time of the world at which a call's client gives up, if the call says so.
     pub(super) fn told_deadline(&self, call: CallId) -> Option<u64> {
         let open = self.clients.calls.get(&call)?;
-        let is_told = matches!(open.purpose, CallPurpose::Planned(..))
-            && Habits::of(open.client, &self.setup).tells_deadlines;
-        (is_told && self.has_etcd_clients()).then_some(open.attempts.gives_up_at)
+        let knows_of_loss = matches!(open.purpose, CallPurpose::Planned(..))
+            && ClientSettings::of(open.client, &self.setup).tells_deadlines;
+        (knows_of_loss && self.has_etcd_clients()).then_some(open.attempts.gives_up_at)
     }
 
     /// Tells a member's state the deadline that a call carries.

@@ -30,7 +30,7 @@ pub(super) fn number_of(key: &[u8]) -> Option<usize> {
 }
 
 /// The worker's knowledge from which a request is created.
-pub(super) struct Known<'a> {
+pub(super) struct RequestContext<'a> {
     /// Number of the call.
     pub(super) call: u64,
     /// The newest revision seen.
@@ -47,7 +47,7 @@ pub(super) struct Known<'a> {
     pub(super) is_beside_etcd: bool,
 }
 
-impl Known<'_> {
+impl RequestContext<'_> {
     /// Creates the request, if it is possible.
     pub(super) fn resolve(&self, client_call: ClientCall) -> Option<Operation> {
         let request = match client_call {

@@ -1,4 +1,4 @@
-//! Watchers.
+//! The simulated clients that watch keys.
 //!
 //! ```text
 //!   one stream:  the main watch, resumed whenever the stream is opened again

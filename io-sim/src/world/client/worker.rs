@@ -7,7 +7,7 @@ use quorate_core::{Request, Response};
 use quorate_proto::etcdserverpb as pb;
 
 use super::locker::Locker;
-use super::request::{Known, final_write};
+use super::request::{RequestContext, final_write};
 use super::{
     CallPurpose, Class, Event, MILLISECOND, Observer, Operation, Outcome, Rng, Shape, World,
 };
@@ -91,7 +91,7 @@ impl Worker {
     ) -> Option<Operation> {
         let Self { revision, lease, ttl_max, is_beside_etcd, .. } = *self;
         let keys = &self.keys;
-        let known = Known { call, revision, keys, leases, lease, ttl_max, is_beside_etcd };
+        let known = RequestContext { call, revision, keys, leases, lease, ttl_max, is_beside_etcd };
         let operation = known.resolve(client_call)?;
         if let Operation::Request(Request::LeaseRevoke(revoke)) = &operation
             && revoke.id == self.lease

@@ -9,7 +9,7 @@ use quorate_core::ids::{ClusterId, MemberId, StreamId};
 use quorate_core::member::{Note, ReplicaInput, StateInput};
 use quorate_core::time::Time;
 
-pub(crate) use super::event::{Ending, Event, Phase};
+pub(crate) use super::event::{Event, FaultEnd, Phase};
 use super::factory::Factory;
 use super::queue::{Class, Queue};
 use super::rng::{Purpose, Rng};
@@ -17,20 +17,20 @@ use super::steps::Counter;
 use super::trace::{Line, Trace, Wanted};
 use crate::world::backup::writers::Backups;
 use crate::world::checks::acknowledged_writes::Commits;
-use crate::world::checks::calm::Calm;
-use crate::world::checks::excuses::Limit;
-use crate::world::checks::rest::Rest;
-use crate::world::checks::spin::Flood;
+use crate::world::checks::calm::QuietPhase;
+use crate::world::checks::excuses::ActiveException;
+use crate::world::checks::rest::IdleCheck;
+use crate::world::checks::spin::MessageStormDetector;
 use crate::world::checks::twin::Twins;
 use crate::world::client::Clients;
 use crate::world::faults::aim::Moment;
 use crate::world::faults::beside_etcd::Etcd;
-use crate::world::faults::impostors::{STRAY, is_about_stray, is_in_stray};
+use crate::world::faults::impostors::{IMPOSTOR, is_about_impostor, is_inside_impostor};
 use crate::world::faults::losses::Loss;
 use crate::world::join::Join;
 use crate::world::liveness_checks::CompactionGrace;
 use crate::world::member_config::new_node;
-use crate::world::members::order::Order;
+use crate::world::members::order::ShellChoices;
 use crate::world::members::releases::{knows_limits, rules_known};
 use crate::world::network::{Network, Place};
 use crate::world::node::{Node, Part};
@@ -38,7 +38,7 @@ use crate::world::observations::troubles::Activity;
 use crate::world::observe::{Observation, Observer, Stop, Verdict, Violation};
 use crate::world::operations::last_requests::LastRequest;
 use crate::world::operations::limit_changes::LimitChange;
-use crate::world::operations::membership::{MemberList, Past};
+use crate::world::operations::membership::{MemberHistory, MemberList};
 use crate::world::plan::{Plan, Schedule, Setup};
 use crate::world::shell_observation::ShellObservation;
 
@@ -59,8 +59,8 @@ pub struct World<F: Factory, O> {
     pub(crate) ready: VecDeque<(usize, Part)>,
     pub(crate) nodes: Vec<Node<F>>,
     /// The choices of each machine's shell.
-    pub(crate) orders: Vec<Order>,
-    pub(crate) flood: Flood,
+    pub(crate) orders: Vec<ShellChoices>,
+    pub(crate) message_storm: MessageStormDetector,
     pub(crate) activity: Activity,
     pub(crate) steps: Counter,
     pub(crate) network: Network,
@@ -69,8 +69,8 @@ pub struct World<F: Factory, O> {
     pub(crate) etcd: Etcd,
     pub(crate) trace: Trace,
     pub(crate) phase: Phase,
-    pub(crate) rest: Rest<F, O>,
-    pub(crate) calm: Calm,
+    pub(crate) rest: IdleCheck<F, O>,
+    pub(crate) calm: QuietPhase,
     pub(crate) compaction_grace: CompactionGrace,
     /// The newest known member list.
     pub(crate) member_list: MemberList,
@@ -81,23 +81,23 @@ pub struct World<F: Factory, O> {
     /// Whether a member of it has published its name.
     pub(crate) has_begun: bool,
     pub(crate) join: Option<Join>,
-    pub(crate) past: BTreeMap<MemberId, Past>,
+    pub(crate) past: BTreeMap<MemberId, MemberHistory>,
     /// The last loss of each member that has lost its disk or rows.
     pub(crate) losses: BTreeMap<MemberId, Loss>,
     /// For how long the first machine that acknowledges an entry is off, if it is to be emptied.
     pub(crate) founder_emptied_for: Option<u64>,
-    /// Whether a disk or a machine was taken away without a look at the quorum.
+    /// Whether a disk or a machine was taken away without regard for the quorum.
     pub(crate) has_risked_quorum: bool,
     /// The members that the last recovery could not remove, because its survivor did not know them.
     pub(crate) unknown_to_survivor: Vec<MemberId>,
     /// Whether a member was restored from a snapshot beside the others.
     pub(crate) has_restored: bool,
-    /// The first limit that the run has crossed since its last remedy, and when.
-    pub(crate) crossed: Option<(Limit, u64)>,
-    /// Whether a limit has excused an objection since that remedy.
+    /// The first exception that the run has got into since its last recovery or restore.
+    pub(crate) exception: Option<ActiveException>,
+    /// Whether an exception has excused a violation since then.
     pub(crate) is_excused: bool,
-    /// Whether the oracles know that their history has parted. It changes nothing in the run.
-    pub(crate) has_parted: bool,
+    /// Whether the oracles were told that their history may fork. It changes nothing in the run.
+    pub(crate) has_ended_first_history: bool,
     /// Whether the world's own checks have found what only an operator can mend.
     pub(crate) needs_remedy: bool,
     pub(crate) commits: Commits,
@@ -152,8 +152,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             ready: VecDeque::new(),
             cluster: nodes[0].config.cluster,
             nodes,
-            orders: (0..machines).map(|node| Order::new(&plan, &setup, node)).collect(),
-            flood: Flood::default(),
+            orders: (0..machines).map(|node| ShellChoices::new(&plan, &setup, node)).collect(),
+            message_storm: MessageStormDetector::default(),
             activity: Activity::default(),
             steps: Counter::new(plan.seed),
             network,
@@ -163,8 +163,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             altered_in: Vec::new(),
             trace: Trace::new(wanted),
             phase: Phase::Faults,
-            rest: Rest::default(),
-            calm: Calm::default(),
+            rest: IdleCheck::default(),
+            calm: QuietPhase::default(),
             compaction_grace: CompactionGrace::default(),
             member_list,
             lost: 0,
@@ -176,9 +176,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             has_risked_quorum: false,
             unknown_to_survivor: Vec::new(),
             has_restored: false,
-            crossed: None,
+            exception: None,
             is_excused: false,
-            has_parted: false,
+            has_ended_first_history: false,
             needs_remedy: false,
             commits: Commits::default(),
             healed_at: plan.healing(),
@@ -263,7 +263,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             let Some(event) = self.queue.pop(until) else { return Ok(()) };
             self.events += 1;
             self.steps.begin(self.now(), MemberId(0));
-            self.flood.causes += u64::from(matches!(event, Event::Up(..) | Event::Timer(..)));
+            self.message_storm.causes +=
+                u64::from(matches!(event, Event::Up(..) | Event::Timer(..)));
             if !event.follows_output() {
                 self.queue.depth = 0;
             }
@@ -323,8 +324,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             Event::Lifecycle(node) => self.wake_lifecycle(node),
             Event::Exchange(node, run, exchange) => self.exchange(node, run, *exchange),
             Event::Operate(number) => self.operate(self.setup[number]),
-            Event::Sequel(node, sequel) => self.go_on_operating(node, sequel),
-            Event::Tend => self.tend_machines(),
+            Event::FollowUp(node, follow_up) => self.run_follow_up(node, follow_up),
+            Event::Tend => self.run_periodic_work(),
             Event::EtcdNews(node) => {
                 self.perform(self.etcd.news(self.now(), node, &self.nodes[node]))
             }
@@ -354,7 +355,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.nodes[self.current].id()
     }
 
-    /// Notes that one of a member's machines is called: a panic or a hang then names the member.
+    /// Notes that one of a member's state machines is called: a panic or a hang then names the
+    /// member.
     pub(crate) fn begin_step(&mut self, node: usize) {
         self.current = node;
         self.steps.begin(self.now(), self.current());
@@ -362,14 +364,14 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Passes an event to the observer.
     pub(crate) fn tell(&mut self, seen: &Observation) {
-        if is_about_stray(seen) {
+        if is_about_impostor(seen) {
             return;
         }
         if self.violation.is_none()
             && let Some(observer) = &mut self.observer
             && let Err(violation) = observer.observe(Time(self.queue.now()), seen)
         {
-            self.object_unless_excused(violation);
+            self.report_unless_excused(violation);
         }
         if let Some((member, moment)) = Moment::of(seen) {
             self.aim(member, moment);
@@ -380,23 +382,23 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(crate) fn tell_shell(&mut self, seen: &ShellObservation<'_>) {
         let Some(observer) = &mut self.observer else { return };
         if self.violation.is_none()
-            && !is_in_stray(seen)
+            && !is_inside_impostor(seen)
             && let Err(violation) = observer.observe_shell(Time(self.queue.now()), seen)
         {
-            self.object_unless_excused(violation);
+            self.report_unless_excused(violation);
         }
     }
 
     /// Passes a member's note to the observer.
     pub(crate) fn tell_note(&mut self, member: MemberId, note: &Note) {
         self.tell_shell(&ShellObservation::Noted { member, note });
-        let released = crate::released::noted(member, note).filter(|_| member != STRAY);
+        let released = crate::released::noted(member, note).filter(|_| member != IMPOSTOR);
         released.inspect(|seen| self.tell(seen));
     }
 
-    /// Ends the run with a violation found by the simulator itself, unless a limit excuses it.
+    /// Ends the run with a violation found by the simulator itself, unless an exception excuses it.
     pub(crate) fn object(&mut self, verdict: Verdict, oracle: &'static str, what: String) {
-        self.needs_remedy |= self.object_unless_excused(Violation { verdict, oracle, what });
+        self.needs_remedy |= self.report_unless_excused(Violation { verdict, oracle, what });
     }
 
     /// Adds a line to the trace, if lines are wanted.

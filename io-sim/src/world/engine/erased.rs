@@ -2,8 +2,8 @@
 //!
 //! The world is generic, and the compiler would build its whole code again for each pair of factory
 //! and observer, in each crate that runs one. Behind these wrappers it depends only on the types of
-//! the two machines. For those of `core` it is compiled in this crate: other crates link to an
-//! instance of a generic function if that function is `#[inline(never)]`.
+//! the two state machines. For those of `core` it is compiled in this crate: other crates link to
+//! an instance of a generic function if that function is `#[inline(never)]`.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use crate::world::bucket::BucketObservation;
 use crate::world::observe::{Observation, Observer, Violation};
 use crate::world::shell_observation::ShellObservation;
 
-/// Any factory of the machines `R` and `S`.
+/// Any factory of the state machines `R` and `S`.
 pub(crate) struct AnyFactory<'f, R, S>(Box<dyn Factory<Replica = R, State = S> + 'f>);
 
-/// Any factory of the machines that production runs.
+/// Any factory of the state machines that production runs.
 pub(crate) type CoreFactory = AnyFactory<'static, Replica, State>;
 
 impl<'f, R, S> AnyFactory<'f, R, S> {

@@ -7,7 +7,7 @@ use quorate_core::watch::HistoryRead;
 use crate::world::backup::writers::BackupEvent;
 use crate::world::client::{ToClient, ToMember, Waiter};
 use crate::world::disk::DiskOperation;
-use crate::world::faults::host_mistakes::Sequel;
+use crate::world::faults::host_mistakes::FollowUp;
 use crate::world::links::delivery::MessageInFlight;
 use crate::world::links::exchanges::Exchange;
 use crate::world::node::Part;
@@ -21,7 +21,7 @@ pub(crate) enum Event {
     /// The next call of the plan.
     Planned(usize),
     /// A pause, a disk fault or similar ends.
-    Ends(usize, u64, Ending),
+    Ends(usize, u64, FaultEnd),
     /// A member is started.
     Start(usize),
     /// An operation of a disk is complete.
@@ -67,7 +67,7 @@ pub(crate) enum Event {
     /// The time of the setup's part of this number has come.
     Operate(usize),
     /// The operator goes on with a machine.
-    Sequel(usize, Sequel),
+    FollowUp(usize, FollowUp),
     /// Members connect again, and the operator looks after the machines.
     Tend,
     /// A step of a member's backup.
@@ -87,7 +87,7 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    /// Whether the event is the direct result of a machine's output.
+    /// Whether the event is the direct result of a state machine's output.
     pub(crate) const fn follows_output(&self) -> bool {
         matches!(self, Self::Disk(..) | Self::Arrive(_) | Self::ArriveSnapshot(_) | Self::Learn(..))
     }
@@ -95,7 +95,7 @@ impl Event {
 
 /// The end of a lasting fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum FaultEnd {
     /// A pause, and for how long the clock stood still.
     Pause(u64),
     /// Slowness of a disk.
@@ -124,7 +124,7 @@ pub(crate) enum Phase {
     /// Clients and the operator have left the cluster alone since this time.
     Idling(u64),
     /// All clients are idle; every lease must end by this time.
-    Resting(u64),
+    ExpiringLeases(u64),
     /// The run is over.
     Done,
 }
@@ -132,6 +132,6 @@ pub(crate) enum Phase {
 impl Phase {
     /// Whether clients have nothing left to do.
     pub(crate) fn is_last_wait(self) -> bool {
-        matches!(self, Self::Idling(_) | Self::Resting(_) | Self::Done)
+        matches!(self, Self::Idling(_) | Self::ExpiringLeases(_) | Self::Done)
     }
 }

@@ -1,4 +1,4 @@
-//! The boundary between the simulator and the machines that it tests.
+//! The boundary between the simulator and the state machines that it tests.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use quorate_core::{Machine, View, txn};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::ConfState;
 
-/// Opens the two machines under test. All their inputs and reads pass through it, so it can also
-/// note or change them.
+/// Opens the two state machines under test. All their inputs and reads pass through it, so it can
+/// also note or change them.
 pub trait Factory {
     /// Consensus over bytes.
     type Replica: Machine<Input = ReplicaInput, Output = ReplicaOutput>;
@@ -52,7 +52,8 @@ pub trait Factory {
     /// Panics if an invariant of the state does not hold after a drain.
     fn check_state(&self, _state: &Self::State) {}
 
-    /// Everything that the two machines hold in memory. Machines that do not show it get no twins.
+    /// Everything that the two state machines hold in memory. State machines that do not show it
+    /// get no twins.
     fn memory<'a>(
         &self,
         _replica: &'a Self::Replica,
@@ -102,7 +103,7 @@ pub trait Factory {
     }
 }
 
-/// Opens the machines that production runs.
+/// Opens the state machines that production runs.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Core;

@@ -38,7 +38,7 @@ pub struct Report<O> {
 }
 
 impl<O> Report<O> {
-    /// The stated limit that has excused an objection.
+    /// The name of the exception in `docs/identity.md` that has excused a violation.
     pub fn limit(&self) -> Option<&'static str> {
         self.fired.keys().copied().find(|word| word.starts_with("limit-"))
     }

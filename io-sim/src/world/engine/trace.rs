@@ -1,7 +1,7 @@
 //! The trace: a hash that tells whether two runs are equal.
 //!
 //! ```text
-//!   hash(n) = xxh3_128( hash(n-1) ++ time, member, machine, inputs, outputs )
+//!   hash(n) = xxh3_128( hash(n-1) ++ time, member, state machine, inputs, outputs )
 //! ```
 //!
 //! Every 1024 steps the hash is stored. If two runs differ, the first stored hash that differs

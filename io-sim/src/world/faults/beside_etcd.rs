@@ -27,7 +27,7 @@ use crate::world::factory::Factory;
 use crate::world::member_config::id_base;
 use crate::world::node::Node;
 use crate::world::observe::{Observation, Sent};
-use crate::world::operations::actors::{Action, Site};
+use crate::world::operations::actors::{Action, ActorContext};
 use crate::world::plan::{Plan, Setup};
 use crate::world::queue::Class;
 use crate::world::rng::{Purpose, Rng};
@@ -157,8 +157,8 @@ impl Etcd {
     }
 
     /// Each second the member of etcd joins, proposes an entry or leaves, if that is due.
-    pub(crate) fn turn<F: Factory>(&mut self, site: &Site<'_, F>) -> Vec<Action> {
-        let Site { now, has_faults, leader, ref nodes } = *site;
+    pub(crate) fn turn<F: Factory>(&mut self, site: &ActorContext<'_, F>) -> Vec<Action> {
+        let ActorContext { now, has_faults, leader, ref nodes } = *site;
         let mut actions = vec![Action::Schedule(now + SECOND, Class::Machine, Event::Etcd)];
         actions.extend(self.await_founding(now, leader.map(|leader| &nodes[leader])));
         let Some(leader) = leader else { return actions };

@@ -1,5 +1,5 @@
-//! The operator treats machines as files: empties, rolls back, copies, moves or stops one at any
-//! moment, whatever that costs. [`limits`](crate::world::checks::excuses) says what may follow.
+//! An operator who empties, rolls back, copies, moves or stops a machine at any moment, without
+//! regard for the quorum. The [exceptions](crate::world::checks::excuses) say what may follow.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use quorate_core::storage::LogContents;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::MessageType;
 
-use super::impostors::Stray;
-use crate::world::checks::excuses::Limit;
+use super::impostors::Impostor;
+use crate::world::checks::excuses::Exception;
 use crate::world::driver::{Event, MILLISECOND, Phase, SECOND, World};
 use crate::world::factory::Factory;
 use crate::world::links::exchanges::DIAL_INTERVAL;
@@ -29,7 +29,7 @@ const COPY_AGE: u64 = 2 * SECOND;
 const HANDOVER_MAX: u64 = 500 * MILLISECOND;
 /// Time for which it then waits for its last uploads.
 const UPLOADS_MAX: u64 = 5 * SECOND;
-/// Time between two looks at both.
+/// Time between two checks of whether the handover or the uploads are done.
 const HANDOVER_POLL: u64 = 10 * MILLISECOND;
 
 /// A copy of a member's directory.
@@ -48,20 +48,21 @@ pub(crate) struct OldCopy {
     remedies: u64,
 }
 
-/// A later step of something that the operator has begun.
-pub(crate) enum Sequel {
-    /// The member is stopped for that long, to get its old copy.
-    StopForCopy(u64),
-    /// The machine gets this directory, and is off for that long.
-    RollBack(Box<OldCopy>, u64),
-    /// The member hands over by the first time, and then stops for as long as the second.
-    Stop(u64, u64),
-    /// The same for its last uploads, in the run of this number.
-    Upload { by: u64, rest: u64, boot: u64 },
-    /// All machines but those in this bit mask lose power and their disks, for that long.
-    LoseOthers(u64, u64),
-    /// The machine is emptied, and is off for that long.
-    Empty(u64),
+/// A later step of something that the operator has begun. `downtime` is the time for which a
+/// machine then stays off.
+pub(crate) enum FollowUp {
+    /// Crashes the member, which gets its old copy at the next start.
+    StopForCopy { downtime: u64 },
+    /// Stops the machine, and replaces its directory by this copy.
+    RollBack { copy: Box<OldCopy>, downtime: u64 },
+    /// Waits until the member no longer leads, at most until `by`. Then it awaits its uploads.
+    AwaitHandover { by: u64, downtime: u64 },
+    /// Waits for the last uploads of the process `boot`, at most until `by`. Then it stops it.
+    AwaitUploads { by: u64, downtime: u64, boot: u64 },
+    /// Takes power and disks from all machines but those in the bit mask `survivors`.
+    LoseOthers { survivors: u64, downtime: u64 },
+    /// Stops the machine, and empties its disk.
+    Empty { downtime: u64 },
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
@@ -80,12 +81,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         let count = self.nodes.len();
         let number = |node: u64| node as usize % count;
         match setup {
-            Setup::Stop { node, rest, .. } => self.stop_orderly(number(node), rest),
-            Setup::Empty { node, rest, .. } => self.empty(number(node), rest),
-            Setup::RollBack { node, age, rest, .. } => {
+            Setup::Stop { node, rest: downtime, .. } => self.stop_orderly(number(node), downtime),
+            Setup::Empty { node, rest: downtime, .. } => self.empty(number(node), downtime),
+            Setup::RollBack { node, age, rest: downtime, .. } => {
                 if let Some(copy) = self.copy_of(number(node)) {
-                    let sequel = Sequel::RollBack(copy.into(), rest);
-                    self.schedule_sequel(number(node), now.saturating_add(age), sequel);
+                    let follow_up = FollowUp::RollBack { copy: copy.into(), downtime };
+                    self.schedule_follow_up(number(node), now.saturating_add(age), follow_up);
                 }
             }
             _ if setup.changes_limits() => self.begin_limit_change(setup),
@@ -93,109 +94,122 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    pub(crate) fn schedule_sequel(&mut self, node: usize, at: u64, sequel: Sequel) {
-        self.queue.push(at, Class::Fault, Event::Sequel(node, sequel));
+    pub(crate) fn schedule_follow_up(&mut self, node: usize, at: u64, follow_up: FollowUp) {
+        self.queue.push(at, Class::Fault, Event::FollowUp(node, follow_up));
     }
 
-    pub(crate) fn go_on_operating(&mut self, node: usize, sequel: Sequel) {
-        match sequel {
-            Sequel::Upload { by, rest, boot } => self.finish_uploads(node, by, rest, boot),
+    pub(crate) fn run_follow_up(&mut self, node: usize, follow_up: FollowUp) {
+        match follow_up {
+            FollowUp::AwaitUploads { by, downtime, boot } => {
+                self.finish_uploads(node, by, downtime, boot)
+            }
             _ if self.phase != Phase::Faults => {}
-            Sequel::StopForCopy(rest) => {
+            FollowUp::StopForCopy { downtime } => {
                 let member = &mut self.nodes[node];
                 let copy = member.old_copy.take().filter(|_| member.is_up());
                 member.old_copy = copy.map(|copy| OldCopy { is_due: true, ..copy });
-                self.crash(node, rest, Stop::Crash);
+                self.crash(node, downtime, Stop::Crash);
             }
             // etcd's flags would be those of another member by now.
-            Sequel::RollBack(copy, _)
+            FollowUp::RollBack { copy, .. }
                 if self.join.is_none() && copy.member != self.nodes[node].id() => {}
-            Sequel::RollBack(copy, rest) => {
+            FollowUp::RollBack { copy, downtime } => {
                 self.has_risked_quorum = true;
-                self.switch_off(node, rest);
+                self.switch_off(node, downtime);
                 self.roll_back(node, *copy);
             }
-            Sequel::Stop(by, rest) if self.now() < by && self.nodes[node].role.is_leader => {
-                self.schedule_sequel(node, self.now() + HANDOVER_POLL, Sequel::Stop(by, rest));
+            FollowUp::AwaitHandover { by, downtime }
+                if self.now() < by && self.nodes[node].role.is_leader =>
+            {
+                self.schedule_follow_up(
+                    node,
+                    self.now() + HANDOVER_POLL,
+                    FollowUp::AwaitHandover { by, downtime },
+                );
             }
-            Sequel::Stop(_, rest) => {
+            FollowUp::AwaitHandover { downtime, .. } => {
                 let by = self.now() + UPLOADS_MAX;
                 let boot = self.nodes[node].boot;
-                self.finish_uploads(node, by, rest, boot);
+                self.finish_uploads(node, by, downtime, boot);
             }
-            Sequel::LoseOthers(survivors, rest) => {
+            FollowUp::LoseOthers { survivors, downtime } => {
                 for other in (0..self.nodes.len()).filter(|other| survivors >> other & 1 == 0) {
                     self.stop(other, Stop::Crash, false);
-                    self.empty(other, rest);
+                    self.empty(other, downtime);
                 }
             }
-            Sequel::Empty(rest) => self.empty(node, rest),
+            FollowUp::Empty { downtime } => self.empty(node, downtime),
         }
     }
 
     /// Members keep connecting, and the operator looks after the machines.
-    pub(crate) fn tend_machines(&mut self) {
+    pub(crate) fn run_periodic_work(&mut self) {
         self.queue.push(self.now() + DIAL_INTERVAL, Class::Client, Event::Tend);
         (0..self.nodes.len()).for_each(|node| self.await_greetings(node));
         self.tend_join();
         self.tend_limits();
         if self.phase != Phase::Faults {
-            self.end_strays();
+            self.end_impostors();
         }
     }
 
-    /// The operator empties all machines that are not what they should be.
-    pub(crate) fn end_strays(&mut self) {
+    /// The operator empties the machines of all impostors.
+    pub(crate) fn end_impostors(&mut self) {
         for node in 0..self.nodes.len() {
-            if self.nodes[node].host.stray.is_some() {
+            if self.nodes[node].host.impostor.is_some() {
                 self.move_directory_away(node);
             }
         }
     }
 
     /// Stops a member as the server does at a signal: a leader hands over first.
-    fn stop_orderly(&mut self, node: usize, rest: u64) {
+    fn stop_orderly(&mut self, node: usize, downtime: u64) {
         if self.nodes[node].role.is_leader {
             let why = "this member is shutting down";
             self.give_replica(node, ReplicaInput::TransferLeader { to: None, why });
         }
-        self.go_on_operating(node, Sequel::Stop(self.now() + HANDOVER_MAX, rest));
+        let by = self.now() + HANDOVER_MAX;
+        self.run_follow_up(node, FollowUp::AwaitHandover { by, downtime });
     }
 
     /// Ends the process once its backup has stopped, or the time for that or the faults is over.
-    fn finish_uploads(&mut self, node: usize, by: u64, rest: u64, boot: u64) {
+    fn finish_uploads(&mut self, node: usize, by: u64, downtime: u64, boot: u64) {
         let next = self.now() + HANDOVER_POLL;
         let may_wait = self.nodes[node].boot == boot && next < by.min(self.plan.healing());
         if may_wait && !self.stop_backup(node) {
-            return self.schedule_sequel(node, next, Sequel::Upload { by, rest, boot });
+            return self.schedule_follow_up(
+                node,
+                next,
+                FollowUp::AwaitUploads { by, downtime, boot },
+            );
         }
-        self.switch_off(node, rest);
+        self.switch_off(node, downtime);
     }
 
-    /// Ends the process, whose last messages still arrive. None starts for that long.
-    pub(crate) fn switch_off(&mut self, node: usize, rest: u64) {
+    /// Ends the process, whose last messages still arrive. No other starts for `downtime`.
+    pub(crate) fn switch_off(&mut self, node: usize, downtime: u64) {
         self.stop(node, Stop::Crash, true);
-        let until = self.now().saturating_add(rest).min(self.plan.healing());
+        let until = self.now().saturating_add(downtime).min(self.plan.healing());
         let host = &mut self.nodes[node].host;
         host.end();
         host.off_until = host.off_until.max(until);
-        self.start_after(node, rest);
+        self.start_after(node, downtime);
     }
 
-    fn empty(&mut self, node: usize, rest: u64) {
+    fn empty(&mut self, node: usize, downtime: u64) {
         if self.nodes[node].is_member() {
             self.has_risked_quorum = true;
-            self.switch_off(node, rest);
+            self.switch_off(node, downtime);
             self.lose_disk(node);
         }
     }
 
     /// Empties the machine that acknowledges a cluster's first entry, if the setup says so.
     pub(crate) fn note_acknowledgement(&mut self, node: usize, sent: Sent) {
-        let is_it = sent.kind == MessageType::MsgAppResp && !sent.reject;
-        if is_it && let Some(rest) = self.founder_emptied_for.take() {
+        let is_acknowledgement = sent.kind == MessageType::MsgAppResp && !sent.reject;
+        if is_acknowledgement && let Some(downtime) = self.founder_emptied_for.take() {
             self.count_fired("empty-founder");
-            self.schedule_sequel(node, self.now(), Sequel::Empty(rest));
+            self.schedule_follow_up(node, self.now(), FollowUp::Empty { downtime });
         }
     }
 
@@ -218,14 +232,14 @@ impl<F: Factory, O: Observer> World<F, O> {
         })
     }
 
-    /// Copies a running member's directory. Later the member is stopped for `rest`.
-    pub(crate) fn copy_directory(&mut self, node: usize, rest: u64) -> bool {
+    /// Copies a running member's directory. Later the member is stopped for `downtime`.
+    pub(crate) fn copy_directory(&mut self, node: usize, downtime: u64) -> bool {
         if !self.nodes[node].is_up() || self.nodes[node].old_copy.is_some() {
             return false;
         }
         let Some(copy) = self.copy_of(node) else { return false };
         self.nodes[node].old_copy = Some(copy);
-        self.schedule_sequel(node, self.now() + COPY_AGE, Sequel::StopForCopy(rest));
+        self.schedule_follow_up(node, self.now() + COPY_AGE, FollowUp::StopForCopy { downtime });
         true
     }
 
@@ -240,22 +254,22 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Gives a machine that is off the copy in place of its directory.
     pub(crate) fn roll_back(&mut self, node: usize, copy: OldCopy) {
         let OldCopy { cluster, member: id, log, store, files, members, remedies, .. } = copy;
-        let is_elsewhere = self.have_others_all(node, &members);
+        let is_held_by_others = self.are_all_others_ahead(node, &members);
         self.lose_disk(node);
-        let is_second = self.machine_of(id).is_some_and(|other| other != node);
+        let is_duplicate = self.machine_of(id).is_some_and(|other| other != node);
         let last = log.entries.last().map_or(log.metadata.index, |entry| entry.index);
         // A newcomer's log may have only a term, and no voters at all.
-        let is_alone = has_other_voters(&log, MemberId(0)) && !has_other_voters(&log, id);
-        let is_outgrown = self.member_list.voters().iter().any(|voter| *voter != id);
-        let fork = (is_alone && is_outgrown).then_some(Stray::Fork(last));
-        let is_replaced = remedies < self.commits.remedies;
+        let was_sole_voter = has_other_voters(&log, MemberId(0)) && !has_other_voters(&log, id);
+        let has_other_voters_now = self.member_list.voters().iter().any(|voter| *voter != id);
+        let fork = (was_sole_voter && has_other_voters_now).then_some(Impostor::Fork(last));
+        let predates_remedy = remedies < self.commits.remedies;
         let is_left_out = cluster != self.cluster || !self.member_list.contains(id);
-        let left_out = (is_replaced && is_left_out).then_some(Stray::LeftOut);
-        let stray = if is_second { Some(Stray::Copy) } else { left_out.or(fork) };
-        if stray.is_none() {
-            self.note_old_copy(id, is_elsewhere);
-            if is_alone || is_replaced {
-                self.cross(Limit::Rollback);
+        let left_out = (predates_remedy && is_left_out).then_some(Impostor::LeftOut);
+        let impostor = if is_duplicate { Some(Impostor::Copy) } else { left_out.or(fork) };
+        if impostor.is_none() {
+            self.note_old_copy(id, is_held_by_others);
+            if was_sole_voter || predates_remedy {
+                self.enter_exception(Exception::Rollback);
             }
         }
         let member = &mut self.nodes[node];
@@ -263,19 +277,21 @@ impl<F: Factory, O: Observer> World<F, O> {
         member.config.member = id;
         member.fill_disk(log, store);
         member.host.files = files;
-        member.host.stray = stray;
+        member.host.impostor = impostor;
         self.note(Some(node), || String::from("= old copy put back"));
         self.count_fired(if fork.is_some() { "old-sole-voter" } else { "old-copy" });
     }
 
     /// Whether the members are still these, and all others are ahead of the one on this machine.
-    fn have_others_all(&self, node: usize, members: &[pb::Member]) -> bool {
+    fn are_all_others_ahead(&self, node: usize, members: &[pb::Member]) -> bool {
         let own = &self.nodes[node];
         let upto = own.disk.log.last();
         let is_ahead = |member: &pb::Member| {
             let other = self.machine_of(MemberId(member.id)).map(|at| &self.nodes[at]);
             other.is_some_and(|other| {
-                other.applied.0 > upto && other.role.leader.is_some() && other.role.term >= own.term
+                other.applied.index > upto
+                    && other.role.leader.is_some()
+                    && other.role.term >= own.term
             })
         };
         members == self.member_list.members

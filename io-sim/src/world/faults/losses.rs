@@ -1,16 +1,15 @@
 //! Faults that destroy data: a member loses its disk, or rows of its store.
 //!
 //! ```text
-//!   replace-disk   stop -> empty log, empty store -> start (other ways: `mistakes`)
-//!   lose-rows      crash -> rows gone, newest of `meta` there -> start: must notice
+//!   replace-disk   stop -> empty log, empty store -> start (variants: `start_mistakes`)
+//!   lose-rows      crash -> rows are gone, but `meta` is up to date -> start: it must notice
 //!   damage         a read finds a damaged row -> the member serves nothing until it is repaired
 //!   alter-digest   crash -> another digest -> start: the majority must notice, and repair it
-//!                                                                  |
-//!   until it has again what it had, no other member loses anything <'
 //! ```
 //!
-//! These losses come one after the other, so the cluster must outlast each. Those of
-//! [`machines`](super::host_mistakes) do not wait.
+//! A member "lacks data" from such a loss until it has caught up to where it was. Meanwhile no
+//! other member loses anything, so the cluster must survive each of these faults. Those of
+//! [`host_mistakes`](super::host_mistakes) take no such care.
 //!
 //! A sole member may refuse to start without its rows. Then its operator puts the old disk back.
 
@@ -27,42 +26,49 @@ use quorate_proto::etcdserverpb as pb;
 use super::read_fault::ReadFault;
 use crate::world::driver::{MILLISECOND, Phase, World};
 use crate::world::factory::Factory;
-use crate::world::node::Node;
+use crate::world::node::{AppliedState, Node};
 use crate::world::observe::{Observation, Observer, Stop, Verdict};
 use crate::world::plan::{Fault, Replacement, Setup};
 use crate::world::shell_observation::ShellObservation;
 
-/// Text of the fault that a member is told of.
+/// Error text of the injected storage fault.
 pub(crate) const DAMAGE: &str = "a damaged row, for a test";
 
-/// Repairs in one run, after which a member halts.
+/// Number of repairs since its start after which a damaged member halts instead.
 const REPAIRS_MAX: u32 = 3;
-/// Most sound reads of a state before the one that fails.
-const SOUND_READS_MAX: u64 = 16;
+/// Most reads of the store that succeed before the injected failure.
+const GOOD_READS_MAX: u64 = 16;
 
-/// A member that lacks something it had.
+/// The simulator's record of data that a member has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Loss {
-    /// It has everything again when it has applied this entry.
+    /// The member has caught up when it has applied this entry again.
     upto: LogIndex,
-    /// The highest term in which it had spoken.
+    /// The highest term in which the member had sent a message before the loss.
     pub(crate) term: Term,
-    pub(crate) what: Lost,
+    pub(crate) what: LossKind,
 }
 
-/// The extent of a loss.
+/// What a member has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lost {
-    /// Rows of the store. The log is whole.
+pub(crate) enum LossKind {
+    /// Rows of the store. The log is intact.
     Rows,
-    /// The whole directory. The next one `is_told` of it if it hears from a peer that knew it.
-    Disk { is_told: bool },
-    /// All that an old copy lacks. It `is_elsewhere` if all other members had it by then.
-    NewestData { is_elsewhere: bool },
+    /// The whole data directory.
+    Disk {
+        /// Whether a peer that knew the old directory has told the restarted member of the loss.
+        knows_of_loss: bool,
+    },
+    /// The newest writes, because an old copy has replaced the directory.
+    NewestData {
+        /// Whether all other members had applied those writes when they were lost here.
+        is_held_by_others: bool,
+    },
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
-    /// False if the member may not lose anything now, or had nothing to lose.
+    /// Injects a fault that destroys data. Returns false if the member may not lose anything now,
+    /// or had nothing to lose.
     pub(crate) fn inflict_loss(&mut self, node: usize, fault: Fault) -> bool {
         match fault {
             Fault::ReplaceDisk { existing, orderly, rest, .. } => match Replacement::of(existing) {
@@ -78,10 +84,16 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    fn replace_disk(&mut self, node: usize, how: Replacement, orderly: bool, rest: u64) -> bool {
+    fn replace_disk(
+        &mut self,
+        node: usize,
+        how: Replacement,
+        orderly: bool,
+        downtime: u64,
+    ) -> bool {
         let store = self.nodes[node].disk.store.snapshot();
-        let is_sound = self.nodes[node].view.as_ref().is_some_and(|view| !view.facts().is_fenced);
-        let may_restore = is_sound && self.has_first_members() && store.revision() > 1;
+        let is_serving = self.nodes[node].view.as_ref().is_some_and(|view| !view.facts().is_fenced);
+        let may_restore = is_serving && self.has_first_members() && store.revision() > 1;
         let is_impossible = how == Replacement::Restored && !may_restore;
         if is_impossible || !self.may_lose(node) {
             return false;
@@ -92,7 +104,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         if how == Replacement::Restored {
             self.restore(node, store);
         }
-        self.start_after(node, rest);
+        self.start_after(node, downtime);
         true
     }
 
@@ -100,7 +112,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(crate) fn lose_disk(&mut self, node: usize) {
         let member = self.nodes[node].id();
         let upto = self.nodes[node].disk.log.last();
-        self.note_loss(node, upto.max(LogIndex(1)), Lost::Disk { is_told: false });
+        self.note_loss(node, upto.max(LogIndex(1)), LossKind::Disk { knows_of_loss: false });
         self.nodes[node].replace_disk();
         self.nodes[node].config.cluster = self.cluster;
         if self.join.is_some() {
@@ -113,39 +125,45 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.tell(&Observation::DiskReplaced { member });
     }
 
-    /// A member that loses something again still lacks what it lost before.
-    fn note_loss(&mut self, node: usize, upto: LogIndex, what: Lost) {
+    /// Records a loss. If the member has not caught up from an earlier one, the record covers both.
+    fn note_loss(&mut self, node: usize, upto: LogIndex, what: LossKind) {
         let member = &self.nodes[node];
         let mut loss = Loss { upto, term: member.term, what };
         if let Some(earlier) = self.losses.get(&member.id()) {
             loss.term = loss.term.max(earlier.term);
             loss.upto = if self.lacks_data(node) { upto.max(earlier.upto) } else { upto };
         }
-        self.losses.extend(member.is_member().then(|| (member.id(), loss)));
+        if member.is_member() {
+            self.losses.insert(member.id(), loss);
+        }
     }
 
-    /// A member whose disk was lost gets an old copy of it.
-    pub(crate) fn note_old_copy(&mut self, member: MemberId, is_elsewhere: bool) {
-        self.losses.entry(member).and_modify(|loss| loss.what = Lost::NewestData { is_elsewhere });
+    /// Changes the record of a lost disk into that of a rollback: an old copy takes its place.
+    pub(crate) fn note_old_copy(&mut self, member: MemberId, is_held_by_others: bool) {
+        self.losses
+            .entry(member)
+            .and_modify(|loss| loss.what = LossKind::NewestData { is_held_by_others });
     }
 
-    /// Notes that the store of a member that is down is of no use. It had applied `upto`.
+    /// Records that a stopped member has lost its store, which had applied the log up to `upto`.
     pub(crate) fn lose_store(&mut self, node: usize, upto: LogIndex) {
-        self.nodes[node].applied = (LogIndex(0), 0);
-        self.note_loss(node, upto, Lost::Rows);
+        self.nodes[node].applied = AppliedState::default();
+        self.note_loss(node, upto, LossKind::Rows);
         let member = self.nodes[node].id();
         self.tell(&Observation::RowsLost { member });
     }
 
-    fn lose_rows(&mut self, node: usize, table: u64, how: u64, share: u64, rest: u64) -> bool {
+    fn lose_rows(&mut self, node: usize, table: u64, how: u64, share: u64, downtime: u64) -> bool {
+        let may_grow = self.join.is_some() || !self.clients.operator.unconfirmed.is_empty();
         let is_sole =
-            self.member_list.members.len() == 1 && self.clients.operator.unconfirmed.is_empty();
-        let is_sole = is_sole && self.join.is_none() && self.nodes[node].is_member();
-        if !is_sole && !self.may_lose(node) || !self.nodes[node].is_up() {
+            self.member_list.members.len() == 1 && !may_grow && self.nodes[node].is_member();
+        // No quorum survives without a sole member, but `restore_rows` can give its rows back.
+        let is_recoverable = is_sole || self.may_lose(node);
+        if !is_recoverable || !self.nodes[node].is_up() {
             return false;
         }
-        let upto = self.nodes[node].applied.0;
-        self.crash(node, rest, Stop::Crash);
+        let upto = self.nodes[node].applied.index;
+        self.crash(node, downtime, Stop::Crash);
         let lost = self.nodes[node].disk.store.lose(table, how, share);
         if lost == 0 {
             return false;
@@ -155,15 +173,15 @@ impl<F: Factory, O: Observer> World<F, O> {
         true
     }
 
-    /// A running member is told of a damaged row, or will read one. It repairs itself a few times
-    /// in each run.
+    /// Reports a damaged row to a running member, or makes one of its next reads fail. The member
+    /// must repair itself, up to [`REPAIRS_MAX`] times.
     fn find_damage(&mut self, node: usize) -> bool {
         if !self.may_lose(node) || !self.nodes[node].is_up() {
             return false;
         }
         let member = &mut self.nodes[node];
         if self.setup.contains(&Setup::ReadFaults {}) {
-            let reads = member.rng.below(SOUND_READS_MAX);
+            let reads = member.rng.below(GOOD_READS_MAX);
             member.read_fault.get_or_insert_with(|| ReadFault::after(reads));
         } else {
             self.note_damage(node);
@@ -173,17 +191,17 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn note_damage(&mut self, node: usize) {
-        let (upto, _) = std::mem::take(&mut self.nodes[node].applied);
-        self.note_loss(node, upto, Lost::Rows);
+        let upto = std::mem::take(&mut self.nodes[node].applied).index;
+        self.note_loss(node, upto, LossKind::Rows);
     }
 
-    /// The fault of a member's reads, if it may strike now.
+    /// The read failure that waits for this member, if the cluster can afford it now.
     pub(crate) fn due_read_fault(&self, node: usize) -> Option<Arc<ReadFault>> {
         let fault = self.nodes[node].read_fault.as_ref().filter(|it| !it.has_struck())?;
         (self.phase == Phase::Faults && self.may_lose(node)).then(|| Arc::clone(fault))
     }
 
-    /// Follows a member from a failed read to its repair.
+    /// Updates the records when a member reports that a read has fenced it, or that it is repaired.
     pub(crate) fn follow_repair(&mut self, node: usize, note: &Note) {
         let member = &mut self.nodes[node];
         match note {
@@ -191,7 +209,10 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.count_fired("read-failed");
                 self.note_damage(node);
             }
-            Note::Repaired => (member.repairs, member.read_fault) = (member.repairs + 1, None),
+            Note::Repaired => {
+                member.repairs += 1;
+                member.read_fault = None;
+            }
             _ => {}
         }
     }
@@ -207,8 +228,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             || is_alone(&self.member_list.members)
     }
 
-    /// Restarts a member with another digest. It may pass that on in a snapshot, so from now on
-    /// only all members together know which state is right.
+    /// Restarts a member with a wrong digest of its state. The member may pass that digest on in a
+    /// snapshot, so from now on it can take all members to decide which state is right.
     pub(crate) fn alter_digest(&mut self, node: usize) {
         if self.phase != Phase::Faults || node >= self.nodes.len() || !self.may_lose(node) {
             return;
@@ -227,7 +248,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.tell_shell(&ShellObservation::DigestAltered { member: self.nodes[node].id() });
     }
 
-    /// Checks that a member serves nothing from a store that says that it differs.
+    /// Checks that a member starts fenced if its store is marked as differing from the others.
     pub(crate) fn check_fenced(&mut self, node: usize, view: &View) {
         let member = &self.nodes[node];
         if member.view.is_none()
@@ -249,37 +270,40 @@ impl<F: Factory, O: Observer> World<F, O> {
             && self.quorum_survives(1 << node)
     }
 
-    /// Whether the member on this machine lacks something that it had.
+    /// Whether the member on this machine has lost data, and has not yet caught up.
     pub(crate) fn lacks_data(&self, node: usize) -> bool {
         let member = &self.nodes[node];
         let Some(&Loss { upto, what, .. }) = self.losses.get(&member.id()) else { return false };
-        let has_log = what == Lost::Rows || member.role.is_leader || member.acknowledged >= upto;
-        member.applied.0 < upto || !has_log
+        let has_log =
+            what == LossKind::Rows || member.role.is_leader || member.acknowledged >= upto;
+        member.applied.index < upto || !has_log
     }
 
-    /// Whether it lacks that because it was rolled back.
+    /// Whether the member lacks data because an old copy has replaced its directory.
     pub(crate) fn is_old_copy(&self, node: usize) -> bool {
         let loss = self.losses.get(&self.nodes[node].id());
-        self.lacks_data(node) && matches!(loss, Some(Loss { what: Lost::NewestData { .. }, .. }))
+        self.lacks_data(node)
+            && matches!(loss, Some(Loss { what: LossKind::NewestData { .. }, .. }))
     }
 
-    /// Whether it was rolled back, and has no entry of the later leader that has refilled it. Only
-    /// such an entry shows to the member that it is complete.
+    /// Whether a rolled-back member cannot know yet that it has caught up. It is in a later term
+    /// than at the rollback, but its log has no entry of such a term, which alone would prove it.
     pub(crate) fn is_unsure_of_refill(&self, member: &Node<F>) -> bool {
-        let Some(Loss { what: Lost::NewestData { .. }, term, .. }) = self.losses.get(&member.id())
+        let Some(Loss { what: LossKind::NewestData { .. }, term, .. }) =
+            self.losses.get(&member.id())
         else {
             return false;
         };
         member.disk.log.last_term() <= *term && *term < member.term
     }
 
-    /// Machines that lack something they had, as a bit mask.
+    /// The machines whose members lack data, as a bit mask.
     pub(crate) fn lacking(&self) -> u64 {
         (0..self.nodes.len()).map(|node| u64::from(self.lacks_data(node)) << node).sum()
     }
 
-    /// A member does not start without its rows. True if that is right, because nobody else has
-    /// them: then the old disk is put back.
+    /// Handles a member that refuses to start because rows are missing. Only a sole member may do
+    /// so, as no peer can repair it: it gets its old disk back. Returns false for any other.
     pub(crate) fn restore_rows(&mut self, node: usize) -> bool {
         let id = self.nodes[node].id();
         let is_sole = self.member_list.members.iter().all(|member| member.id == id.get());

@@ -1,10 +1,14 @@
-//! Mistakes of an operator who starts a member, and how that operator follows the advice.
+//! Mistakes of an operator who starts a member: wrong flags, a restored snapshot beside a running
+//! cluster, or a release that is too old.
+//!
+//! A member that finds that it has the wrong data stops, and prints advice. The simulator checks
+//! that the stop was justified, and then follows the advice as an operator would.
 
 use std::sync::Arc;
 
 use quorate_core::Machine;
 use quorate_core::config::Peer;
-use quorate_core::ids::{ClusterId, LogIndex, Term};
+use quorate_core::ids::{ClusterId, LogIndex, MemberId, Term};
 use quorate_core::member::{ApplyRules, Config, StateInput, StateOutput, ToState};
 use quorate_core::membership::MemberRecord;
 use quorate_core::schema::{encode_metadata, own_meta};
@@ -14,8 +18,8 @@ use quorate_core::storage::{
 use quorate_core::time::Time;
 use quorate_proto::raftpb::ConfState;
 
-use super::impostors::Stray;
-use crate::world::checks::excuses::Limit;
+use super::impostors::Impostor;
+use crate::world::checks::excuses::Exception;
 use crate::world::driver::{MILLISECOND, Phase, World};
 use crate::world::factory::Factory;
 use crate::world::member_config::{first_members, id_base};
@@ -25,7 +29,7 @@ use crate::world::plan::Replacement;
 use crate::world::table::Content;
 
 /// Time in which an operator reads advice, and follows it.
-const READING: u64 = 300 * MILLISECOND;
+const OPERATOR_DELAY: u64 = 300 * MILLISECOND;
 
 /// Replaces the members and the position of a store, as a restore does.
 pub(crate) fn give_to_new_cluster(store: &mut Content, peers: Vec<Peer>) -> SnapshotMetadata {
@@ -35,15 +39,15 @@ pub(crate) fn give_to_new_cluster(store: &mut Content, peers: Vec<Peer>) -> Snap
         term: Term(1),
         conf_state: ConfState { voters, ..ConfState::default() },
     };
-    let own = own_meta();
-    let own = own.map(|name| Write { table: Table::Meta, key: name.into(), value: None });
-    let members = [Table::Members, Table::MembersRemoved].map(|table| store.rows_of(table));
-    let members = members.into_iter().flatten().map(|row| Write { value: None, ..row });
+    let delete_meta =
+        own_meta().map(|name| Write { table: Table::Meta, key: name.into(), value: None });
+    let old_members = [Table::Members, Table::MembersRemoved].map(|table| store.rows_of(table));
+    let delete_members = old_members.into_iter().flatten().map(|row| Write { value: None, ..row });
     let record = |Peer { id, name, peer_urls }| {
         MemberRecord { id: id.get(), name, peer_urls, ..MemberRecord::default() }.row()
     };
-    let new = peers.into_iter().map(record).chain(encode_metadata(&metadata));
-    store.apply(&own.chain(members).chain(new).collect::<Vec<_>>());
+    let new_rows = peers.into_iter().map(record).chain(encode_metadata(&metadata));
+    store.apply(&delete_meta.chain(delete_members).chain(new_rows).collect::<Vec<_>>());
     metadata
 }
 
@@ -89,35 +93,35 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.nodes[node].fill_disk(log, store);
     }
 
-    /// A member stops because of another history, or as a copy. That is right only if it has
-    /// not the cluster's data; its operator then starts it on an empty directory. Now and then, a
-    /// supervisor is quicker, and starts it with its data. A stop that `is_lasting` prevents that.
+    /// Handles a member that has stopped because it has met another history, or takes itself for
+    /// a copy. Its operator starts it on an empty directory.
+    ///
+    /// Now and then a supervisor is quicker, and first restarts it with its data. A stop that
+    /// `is_lasting` leaves a marker file, which refuses such a start.
     pub(crate) fn follow_advice(&mut self, node: usize, advice: &str, is_lasting: bool) {
         let member = &self.nodes[node];
-        let is_sound = member.host.stray.is_none_or(|stray| stray == Stray::Successor);
-        let is_sound = is_sound && member.restored_at.is_none();
-        // A founder that has applied nothing cannot tell this from a restore that has left it out.
-        if is_sound && self.has_restored && member.begun_at.is_none() {
+        let has_right_data =
+            member.host.impostor.is_none_or(|impostor| impostor == Impostor::Successor)
+                && member.restored_at.is_none();
+        // A founder that has applied nothing cannot tell a wrongly restored peer from a restore of
+        // the whole cluster that has left it out. So it may stop, whatever that does to the quorum.
+        let may_suspect_restore = self.has_restored && member.begun_at.is_none();
+        if has_right_data && may_suspect_restore {
             self.has_risked_quorum = true;
-        } else if is_sound {
+        } else if has_right_data {
             let id = member.config.member;
-            let is_copy =
-                |it: &Node<F>| it.host.stray == Some(Stray::Copy) && it.config.member == id;
-            let mut listed = member.known.iter().filter(|it| it.id == id.get());
-            let has_moved = listed.all(|it| it.peer_ur_ls != member.host.urls);
-            let has_other_list = |it: &Node<F>| it.serves_clients() && it.host.has_other_list;
+            let has_moved = self.has_unlisted_urls(node);
             // The manual says that such a member can take itself for a copy.
-            if has_moved && self.nodes.iter().any(has_other_list) {
-                return self.switch_off(node, READING);
+            if has_moved && self.serves_with_other_join_list() {
+                return self.switch_off(node, OPERATOR_DELAY);
             }
-            if has_moved && self.nodes.iter().any(is_copy) {
-                self.cross(Limit::Copy);
+            if has_moved && self.has_copy_of(id) {
+                self.enter_exception(Exception::Copy);
             }
-            let has_returned =
-                |it: &Node<F>| it.is_up() && self.unknown_to_survivor.contains(&it.config.member);
-            if self.nodes.iter().any(has_returned) {
-                self.cross(Limit::Rollback);
+            if self.runs_member_missed_by_recovery() {
+                self.enter_exception(Exception::Rollback);
             }
+            // The stop is wrong, unless one of these exceptions, or an earlier one, excuses it.
             let what = format!("member {id} has its cluster's history, but stops: {advice}");
             self.object(Verdict::Crash, "history", what);
         }
@@ -125,12 +129,37 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.count_fired("other-history");
         let member = &mut self.nodes[node];
         member.host.files.marker = is_lasting.then(|| advice.to_owned());
-        if member.host.files.was_restarted || self.phase != Phase::Faults || member.rng.one_in(2) {
+        let may_restart_with_data = !member.host.files.was_restarted && self.phase == Phase::Faults;
+        if !may_restart_with_data || member.rng.one_in(2) {
             return self.move_directory_away(node);
         }
         member.host.files.was_restarted = true;
         self.count_fired("restarted-with-data");
-        self.switch_off(node, READING);
+        self.switch_off(node, OPERATOR_DELAY);
+    }
+
+    /// Whether the membership that this member knows does not list it at its machine's URLs.
+    fn has_unlisted_urls(&self, node: usize) -> bool {
+        let member = &self.nodes[node];
+        let mut records = member.known.iter().filter(|it| it.id == member.config.member.get());
+        records.all(|record| record.peer_ur_ls != member.host.urls)
+    }
+
+    /// Whether some member of this cluster was started with the `--join` of a second cluster.
+    fn serves_with_other_join_list(&self) -> bool {
+        self.nodes.iter().any(|node| node.serves_clients() && node.host.has_other_list)
+    }
+
+    /// Whether some machine has a copy of this member's directory.
+    fn has_copy_of(&self, id: MemberId) -> bool {
+        let is_copy = |node: &Node<F>| node.host.impostor == Some(Impostor::Copy);
+        self.nodes.iter().any(|node| is_copy(node) && node.config.member == id)
+    }
+
+    /// Whether a member runs that the last recovery did not know, and so could not remove.
+    fn runs_member_missed_by_recovery(&self) -> bool {
+        let was_missed = |node: &Node<F>| self.unknown_to_survivor.contains(&node.config.member);
+        self.nodes.iter().any(|node| node.is_up() && was_missed(node))
     }
 
     /// The operator empties a machine that has the wrong data, and corrects its flags.
@@ -138,7 +167,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.stop(node, Stop::Crash, false);
         self.nodes[node].host.flags.is_new &= self.nodes[node].is_member();
         self.lose_disk(node);
-        self.start_after(node, READING);
+        self.start_after(node, OPERATOR_DELAY);
     }
 
     /// Checks that an older release does not open a store with a newer layout.
@@ -153,19 +182,20 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// The first release is started after the rules have changed. It sets the store aside, and
-    /// fills another from the log by its own rules. Then the newest release is started again.
-    pub(crate) fn roll_back_late(&mut self, node: usize, rest: u64) -> bool {
+    /// Downgrades a member to the first release after the cluster has adopted newer apply rules.
+    /// That release sets the store aside, and fills another from the log by its own rules. Then
+    /// the newest release is started again. Returns whether all this was possible.
+    pub(crate) fn roll_back_late(&mut self, node: usize, downtime: u64) -> bool {
         let member = &self.nodes[node];
-        let upto = member.applied.0;
-        let is_newer = member.view.as_ref().is_some_and(|view| {
+        let upto = member.applied.index;
+        let has_newer_rules = member.view.as_ref().is_some_and(|view| {
             view.facts().apply_rules > ApplyRules::First && !view.facts().is_fenced
         });
         let may_refill = !member.config.log_is_from_etcd && !member.config.newcomers_need_snapshot;
-        if !is_newer || !may_refill || !self.may_lose(node) {
+        if !has_newer_rules || !may_refill || !self.may_lose(node) {
             return false;
         }
-        self.crash(node, rest, Stop::Crash);
+        self.crash(node, downtime, Stop::Crash);
         let now = self.now();
         let mut config = self.nodes[node].config.clone();
         config.rules_known = ApplyRules::First;

@@ -3,9 +3,10 @@
 use quorate_core::input::Memory;
 use quorate_core::member::{ReplicaInput, StateInput};
 
-use crate::world::driver::{Ending, Event, Phase, World};
+use crate::world::driver::{Event, FaultEnd, Phase, World};
 use crate::world::factory::Factory;
 use crate::world::network::Place;
+use crate::world::node::ApplyLag;
 use crate::world::observations::troubles::Trouble;
 use crate::world::observe::{Observation, Observer, Stop};
 use crate::world::plan::numbers::EXACT_PACE;
@@ -85,7 +86,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.cut_clients(number(node), Direction::of(way), rest)
             }
             Fault::LagApply { node, step, rest } => {
-                self.nodes[number(node)].lag = (step, now.saturating_add(rest));
+                self.nodes[number(node)].lag = ApplyLag { step, until: now.saturating_add(rest) };
                 true
             }
             Fault::TurnClock { node, pace } => {
@@ -144,7 +145,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.tell(&Observation::Paused { member, is_frozen: frozen == 1 });
         self.trouble_for(node, Trouble::Pause, rest);
         let still = if frozen == 1 { rest } else { 0 };
-        self.end_after(node, rest, Ending::Pause(still));
+        self.end_after(node, rest, FaultEnd::Pause(still));
         true
     }
 
@@ -187,8 +188,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         self.nodes[node].disk.harm(fault, self.queue.now(), self.plan.healing());
         match fault {
-            Fault::SlowDisk { rest, .. } => self.end_after(node, rest, Ending::SlowDisk),
-            Fault::HangDisk { rest, .. } => self.end_after(node, rest, Ending::HungDisk(rest)),
+            Fault::SlowDisk { rest, .. } => self.end_after(node, rest, FaultEnd::SlowDisk),
+            Fault::HangDisk { rest, .. } => self.end_after(node, rest, FaultEnd::HungDisk(rest)),
             // The small files beside the log wait, too.
             Fault::StallDisk { rest, .. } => self.trouble_for(node, Trouble::SlowLog, rest),
             _ => {}
@@ -197,12 +198,12 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Ends a lasting fault.
-    pub(crate) fn end(&mut self, node: usize, boot: u64, ending: Ending) {
+    pub(crate) fn end(&mut self, node: usize, boot: u64, ending: FaultEnd) {
         let now = self.now();
         let is_same_run = self.nodes[node].boot == boot && self.nodes[node].is_up();
         match ending {
-            Ending::SlowDisk => self.nodes[node].disk.pace.slow_down(100),
-            Ending::Pause(still) if is_same_run && !self.is_healed(node) => {
+            FaultEnd::SlowDisk => self.nodes[node].disk.pace.slow_down(100),
+            FaultEnd::Pause(still) if is_same_run && !self.is_healed(node) => {
                 self.nodes[node].clock.stood_still(now, still);
                 self.note_clock(node);
                 if now >= self.nodes[node].paused_until {
@@ -213,18 +214,18 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             // Applies even if the member was restarted in the meantime: what hung in this run stays
             // lost.
-            Ending::HungDisk(rest) => {
+            FaultEnd::HungDisk(rest) => {
                 let was_hung = self.nodes[node].disk.pace.is_hung();
                 self.nodes[node].disk.pace.heal();
                 if was_hung {
                     self.crash(node, rest / 10, Stop::Crash);
                 }
             }
-            Ending::FullDisk => self.give_space_back(node),
-            Ending::LowMemory if is_same_run => {
+            FaultEnd::FullDisk => self.give_space_back(node),
+            FaultEnd::LowMemory if is_same_run => {
                 self.give_state(node, StateInput::Memory(Memory::Enough));
             }
-            Ending::Pause(_) | Ending::LowMemory => {}
+            FaultEnd::Pause(_) | FaultEnd::LowMemory => {}
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The shell and the operator of a cluster with `--join` on bad days.
+//! Sick disks, retirements and `--restore-from` in a cluster with `--join`: what the shell and the
+//! operator do about them.
 //!
 //! Before a cluster has begun, and in a run without a backup, `--restore-from` finds a backup
 //! without keys. Otherwise it restores the run's own.
@@ -9,14 +10,14 @@ use quorate_core::start::Decision;
 use super::ORACLE;
 use crate::world::driver::{Phase, SECOND, World};
 use crate::world::factory::Factory;
-use crate::world::faults::impostors::Stray;
+use crate::world::faults::impostors::Impostor;
 use crate::world::links::exchanges::Exchange;
 use crate::world::observe::{Observer, Verdict};
 use crate::world::plan::{Fault, Setup};
 use crate::world::table::Content;
 
 /// A restore that a process has begun.
-pub(super) struct Staging {
+pub(super) struct PendingRestore {
     run: u64,
     decision: Decision,
     /// When it has all data; `None` if it fails.
@@ -39,20 +40,21 @@ impl<F: Factory, O: Observer> World<F, O> {
         let now = self.now();
         let run = self.nodes[node].host.run;
         // The machines of a second cluster have another bucket.
-        let is_own = self.nodes[node].host.stray != Some(Stray::Successor);
+        let is_own = self.nodes[node].host.impostor != Some(Impostor::Successor);
         let has_keys = self.has_begun && self.backups.is_on() && is_own;
         let store = has_keys.then(|| self.read_backup(node, &decision)).transpose();
         let (Some((rest, chance)), Some(join)) = (self.restore_from(), &mut self.join) else {
             let what = "a machine restores without --restore-from";
             return self.object(Verdict::Correctness, ORACLE, what.into());
         };
-        let fails = self.phase == Phase::Faults && join.rng.hits(chance) || store.is_err();
+        let is_hit_by_fault = self.phase == Phase::Faults && join.rng.hits(chance);
+        let fails = is_hit_by_fault || store.is_err();
         let at = now.saturating_add(join.rng.between(rest / 2, rest));
         let complete_at = (!fails).then_some(at);
         let why = store.as_ref().err().map_or("the bucket does not answer", String::as_str);
         let outcome = if fails { Err(why.into()) } else { Ok(()) };
         let store = store.unwrap_or_default();
-        join.machines[node].staging = Some(Staging { run, decision, complete_at, store });
+        join.machines[node].staging = Some(PendingRestore { run, decision, complete_at, store });
         let answer = Exchange::Answer(Input::Restored(outcome), Box::default());
         self.schedule_exchange(node, at, answer);
         self.count_fired(if fails { "restore-failed" } else { "restore-staged" });

@@ -21,19 +21,19 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::raftpb::MessageType;
 
 use super::plan::{Plan, Setup};
-use crate::world::checks::excuses::Limit;
+use crate::world::checks::excuses::Exception;
 use crate::world::driver::{Phase, World};
 use crate::world::factory::Factory;
-use crate::world::faults::impostors::Stray;
+use crate::world::faults::impostors::Impostor;
 use crate::world::links::exchanges::ANSWER_MAX;
 use crate::world::members::lifecycle::RESTART;
 use crate::world::observe::{Observer, Stop, Verdict};
 use crate::world::operations::wrong_requests;
 use crate::world::rng::{Purpose, Rng};
 use crate::world::shell_observation::ShellObservation;
-use bad_days::Staging;
-use size::Wanted;
-use steps::Knowledge;
+use bad_days::PendingRestore;
+use size::OperatorRequest;
+use steps::LeaderKnowledge;
 
 /// The name under which failures are reported.
 const ORACLE: &str = "join";
@@ -50,19 +50,19 @@ pub(crate) struct Join {
     /// The size that the operator wants, until a member shows it.
     resize: Option<u32>,
     /// The size that the operator has asked for last.
-    size: Wanted<usize>,
+    size: OperatorRequest<usize>,
     /// The survivors and the downtime, if the next write is to cost the majority.
     loss: Option<(u64, u64)>,
     /// When a status has first said that the majority is lost, since the last leader.
     lost_since: Option<u64>,
-    machines: Vec<Machine>,
+    machines: Vec<JoinHost>,
     /// Since when the cluster has had its size, after the faults.
     sized_since: Option<u64>,
     rng: Rng,
 }
 
 #[derive(Default)]
-struct Machine {
+struct JoinHost {
     /// It gets heartbeats but no data until then, as during a long snapshot.
     stalled_until: u64,
     /// It answers as a release without `--join` does until then.
@@ -72,13 +72,13 @@ struct Machine {
     /// Whether the operator wants it retired or admitted, once the operator has said so.
     is_to_retire: Option<bool>,
     /// The same, with what the operator has seen of it.
-    retirement: Wanted<bool>,
+    retirement: OperatorRequest<bool>,
     /// Whether its disk is full although the faults are over.
     stays_full: bool,
     /// Whether it has ever changed its address.
     has_moved: bool,
-    staging: Option<Staging>,
-    knowledge: Knowledge,
+    staging: Option<PendingRestore>,
+    knowledge: LeaderKnowledge,
 }
 
 impl Join {
@@ -113,10 +113,10 @@ impl Join {
                 },
                 successor_urls: Vec::new(),
                 resize: None,
-                size: Wanted::granted(plan.shape.nodes as usize),
+                size: OperatorRequest::granted(plan.shape.nodes as usize),
                 loss: None,
                 lost_since: None,
-                machines: (0..plan.machines()).map(|_| Machine::default()).collect(),
+                machines: (0..plan.machines()).map(|_| JoinHost::default()).collect(),
                 sized_since: None,
                 rng: Rng::new(plan.seed, Purpose::Operator, 0),
             })
@@ -133,8 +133,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Some(join) = &self.join else { return settings };
         settings.name.clone_from(&member.config.name);
         settings.url = member.host.urls.concat();
-        settings.addresses = match member.host.stray {
-            Some(Stray::Successor) => join.successor_urls.clone(),
+        settings.addresses = match member.host.impostor {
+            Some(Impostor::Successor) => join.successor_urls.clone(),
             _ => (0..join.names.len()).map(|number| format!("name-{number}")).collect(),
         };
         settings.initial_voters = self.plan.shape.nodes as usize;
@@ -184,12 +184,12 @@ impl<F: Factory, O: Observer> World<F, O> {
             Setup::Arrive { node, .. } => self.arrive_at_cluster(number(node)),
             Setup::Resize { voters, .. } => {
                 join.resize = Some(voters.clamp(1, 9) as u32);
-                join.size = Wanted::made(voters.clamp(1, 9) as usize, now);
+                join.size = OperatorRequest::made(voters.clamp(1, 9) as usize, now);
                 self.leader().into_iter().for_each(|leader| self.ask_for_size(leader));
             }
             Setup::Retire { node, is_undone, .. } => {
                 join.machines[number(node)].is_to_retire = Some(is_undone == 0);
-                join.machines[number(node)].retirement = Wanted::made(is_undone == 0, now);
+                join.machines[number(node)].retirement = OperatorRequest::made(is_undone == 0, now);
             }
             Setup::Withhold { node, rest, .. } => {
                 join.machines[number(node)].stalled_until = end(rest);
@@ -240,7 +240,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         join.successor_urls = self.nodes[..first].iter().map(|it| it.host.urls.concat()).collect();
         for (node, heir) in (0..first).zip(unused) {
             self.nodes[heir].host.urls = self.nodes[node].host.urls.clone();
-            self.nodes[heir].host.stray = Some(Stray::Successor);
+            self.nodes[heir].host.impostor = Some(Impostor::Successor);
             self.move_machine(node, rest);
             self.start_after(heir, 0);
         }
@@ -280,7 +280,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.follow_advice_to_recover();
         self.ask_for_size(node);
         self.ask_for_retirements(node);
-        self.dial_around();
+        self.announce_removals();
     }
 
     /// All machines run, and the list of a cluster that has begun leads to all.
@@ -298,13 +298,13 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(crate) fn check_decision(&mut self, node: usize, decision: &Decision) {
         let is_own_cluster = decision.cluster == self.cluster;
         let is_second = self.machine_of(decision.member).is_some_and(|other| other != node);
-        let stray = &mut self.nodes[node].host.stray;
-        if *stray == Some(Stray::Successor) && (decision.is_founder || !is_own_cluster) {
+        let impostor = &mut self.nodes[node].host.impostor;
+        if *impostor == Some(Impostor::Successor) && (decision.is_founder || !is_own_cluster) {
             return;
         }
-        *stray = is_second.then_some(Stray::Copy);
+        *impostor = is_second.then_some(Impostor::Copy);
         if !decision.is_founder {
-            *stray = stray.or((!is_own_cluster).then_some(Stray::Mistaken));
+            *impostor = impostor.or((!is_own_cluster).then_some(Impostor::Mistaken));
             return;
         }
         self.check_restored(node, decision);
@@ -323,7 +323,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn check_second_founding(&mut self, founder: usize) {
         // `losses` has only members, but a recovery may have left the founder out.
         if !self.losses.is_empty() || self.nodes[founder].has_lost_disk {
-            return self.cross(Limit::UnnoticedLoss);
+            return self.enter_exception(Exception::UnnoticedLoss);
         }
         if self.nodes.iter_mut().any(|it| it.is_member() && (it.is_up() || !it.is_blank())) {
             let what = "the listed machines found two clusters";

@@ -30,19 +30,19 @@ const REQUESTS_END_AFTER: u64 = 15 * SECOND;
 /// Something that the operator has asked for. A cluster may refuse that, but once the operator has
 /// seen it granted, it must stay.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wanted<T> {
+pub(super) struct OperatorRequest<T> {
     wanted: T,
     made_at: u64,
     is_granted: bool,
 }
 
-impl Default for Wanted<bool> {
+impl Default for OperatorRequest<bool> {
     fn default() -> Self {
         Self::granted(false)
     }
 }
 
-impl<T: PartialEq> Wanted<T> {
+impl<T: PartialEq> OperatorRequest<T> {
     /// The state before any request.
     pub(super) const fn granted(wanted: T) -> Self {
         Self { wanted, made_at: 0, is_granted: true }
@@ -97,7 +97,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn check_machines(&self, facts: &Facts) -> Result<(), String> {
         let Some(join) = &self.join else { return Ok(()) };
         for (node, machine) in self.nodes.iter().enumerate() {
-            let is_due = self.is_inside(node) && !facts.roster.is_retired(&machine.config.name);
+            let is_due = self.is_surviving(node) && !facts.roster.is_retired(&machine.config.name);
             let mut own = facts.members.iter().filter(|it| it.id == machine.id().get());
             if is_due && !own.any(|member| self.works(member)) {
                 let name = &machine.config.name;
@@ -153,12 +153,12 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(crate) fn autopilot_delay(&self) -> Duration {
         let Some(join) = &self.join else { return Duration::ZERO };
         let stable = STABLE_TIMEOUTS * self.leader_config().election_timeout;
-        let is_any_silent = self.inside().count() < self.member_list.members.len();
+        let is_any_silent = self.surviving_members().count() < self.member_list.members.len();
         if is_any_silent { stable.max(join.replace_after) } else { stable }
     }
 
     fn works(&self, member: &pb::Member) -> bool {
-        let node = self.machine_of(MemberId(member.id)).filter(|node| self.is_inside(*node));
+        let node = self.machine_of(MemberId(member.id)).filter(|node| self.is_surviving(*node));
         node.map(|node| &self.nodes[node]).is_some_and(|machine| {
             machine.host.urls.iter().all(|url| member.peer_ur_ls.contains(url))
                 && machine.view.as_ref().is_some_and(|view| view.facts().is_published)
@@ -167,7 +167,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// The number of machines that are neither lost nor retired.
     fn count_machines(&self, facts: &Facts) -> usize {
-        let inside = (0..self.nodes.len()).filter(|node| self.is_inside(*node));
+        let inside = (0..self.nodes.len()).filter(|node| self.is_surviving(*node));
         inside.filter(|node| !facts.roster.is_retired(&self.nodes[*node].config.name)).count()
     }
 
@@ -182,7 +182,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Checks that no step is left. Returns whether an only voter has a silent spare, which it may
     /// keep or remove.
     pub(crate) fn check_size(&self) -> Result<bool, String> {
-        let leader = self.leader().filter(|leader| self.is_inside(*leader));
+        let leader = self.leader().filter(|leader| self.is_surviving(*leader));
         let facts = leader.and(self.leader_facts()).ok_or("it has no leader")?;
         let works = |member: &&pb::Member| self.works(member);
         let stays = |member: &&pb::Member| !facts.roster.is_retired(&member.name);
@@ -200,7 +200,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let is_leaving = |it: &pb::Member| MemberId(it.id) == facts.roster.leaving();
         let others = || facts.voters().filter(|voter| !is_leaving(voter));
         let may_leave = 2 * others().filter(works).count() > others().count();
-        let is_unneeded = |it: &pb::Member| is_leaving(it) || is_spare(&it) && !stays(&it);
+        let is_unneeded = |it: &pb::Member| is_leaving(it) || (is_spare(&it) && !stays(&it));
         if may_leave && facts.members.iter().any(is_unneeded) {
             return Err("it keeps a retired member that it does not need".into());
         }

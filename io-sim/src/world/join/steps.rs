@@ -13,7 +13,7 @@ use quorate_proto::raftpb::ConfChangeType;
 use super::{BY_HAND, Join, ORACLE};
 use crate::world::driver::World;
 use crate::world::factory::Factory;
-use crate::world::links::exchanges::{ANSWER_MAX, Truth};
+use crate::world::links::exchanges::{ANSWER_MAX, AnswerFacts};
 use crate::world::observe::{Observer, Verdict};
 
 /// Answers of a member back to the one whose commit a spare must have applied.
@@ -21,7 +21,7 @@ const ANSWERS_KEPT: usize = 2;
 
 /// The facts that a leader can know, with the times of its own clock.
 #[derive(Default)]
-pub(super) struct Knowledge {
+pub(super) struct LeaderKnowledge {
     term: Term,
     elected_at: Time,
     /// The last answers of each member at its URL: when, and what the leader had applied then.
@@ -39,13 +39,13 @@ pub(super) struct Knowledge {
     announced_at: u64,
 }
 
-type Checked = Result<(), &'static str>;
+type CheckResult = Result<(), &'static str>;
 
 /// A step at the moment at which a leader takes it.
 struct Check<'a, F: Factory, O> {
     world: &'a World<F, O>,
     join: &'a Join,
-    known: &'a Knowledge,
+    known: &'a LeaderKnowledge,
     facts: &'a Facts,
     now: Time,
 }
@@ -59,7 +59,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let role = view.facts().role;
         if role.is_leader && role.term != known.term {
             let elected_at = member.clock.local(self.queue.now());
-            *known = Knowledge { term: role.term, elected_at, ..Knowledge::default() };
+            *known = LeaderKnowledge { term: role.term, elected_at, ..LeaderKnowledge::default() };
         }
     }
 
@@ -71,7 +71,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             text.ends_with("restart this machine").then_some(now);
     }
 
-    pub(crate) fn note_replies(&mut self, node: usize, input: &Input, truth: &Truth) {
+    pub(crate) fn note_replies(&mut self, node: usize, input: &Input, answer_facts: &AnswerFacts) {
         let member = &self.nodes[node];
         let (Some(join), Some(view)) = (&mut self.join, &member.view) else { return };
         let Input::Replied { url, replies } = input else { return };
@@ -79,9 +79,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         let facts = view.facts();
         known.unsupported.remove(url);
         known.unsupported.extend(replies.contains(&Reply::Unsupported).then(|| url.clone()));
-        known.senders.insert(url.clone(), (truth.from.clone(), self.queue.now()));
+        known.senders.insert(url.clone(), (answer_facts.from.clone(), self.queue.now()));
         let listed = facts.members.iter().find(|it| it.peer_ur_ls.first() == Some(url));
-        if let Some(id) = listed.map(|it| MemberId(it.id)).filter(|id| truth.from.contains(id)) {
+        if let Some(id) =
+            listed.map(|it| MemberId(it.id)).filter(|id| answer_facts.from.contains(id))
+        {
             let answers = known.answers.entry(id).or_default();
             let now = member.clock.local(self.queue.now());
             answers.push_front((now, facts.applied));
@@ -89,7 +91,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             let reached = self.past.get(&id).map_or(LogIndex(0), |past| past.applied);
             let before = known.reached.insert(id, reached).unwrap_or(reached);
             let due = facts.committed.min(before.next());
-            if truth.sound.iter().any(|(sound, applied)| *sound == id && *applied >= due) {
+            if answer_facts.sound.iter().any(|(sound, applied)| *sound == id && *applied >= due) {
                 known.worked_at.insert(id, now);
             }
         }
@@ -135,7 +137,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.conclude_step(word, id, checked.and(check.permission(id)));
     }
 
-    fn conclude_step(&mut self, word: &'static str, id: MemberId, checked: Checked) {
+    fn conclude_step(&mut self, word: &'static str, id: MemberId, checked: CheckResult) {
         if let Err(why) = checked {
             let what = format!("the autopilot takes the step {word} for member {id}, but {why}");
             self.object(Verdict::Correctness, ORACLE, what);
@@ -145,7 +147,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 }
 
 impl<F: Factory, O: Observer> Check<'_, F, O> {
-    fn permission(&self, id: MemberId) -> Checked {
+    fn permission(&self, id: MemberId) -> CheckResult {
         let runs_older_release = |member: &pb::Member| {
             let node = self.world.machine_of(MemberId(member.id));
             // A copy of its directory that runs this release looks as if the member had moved.
@@ -167,7 +169,7 @@ impl<F: Factory, O: Observer> Check<'_, F, O> {
         require(id != BY_HAND, "it was added by hand")
     }
 
-    fn promotion(&self, spare: &pb::Member) -> Checked {
+    fn promotion(&self, spare: &pb::Member) -> CheckResult {
         let Self { world, facts, .. } = self;
         let places =
             facts.roster.voters() + usize::from(facts.voters().any(|it| self.is_retired(it)));
@@ -180,7 +182,7 @@ impl<F: Factory, O: Observer> Check<'_, F, O> {
         self.quorum(facts.voters().chain([spare]).collect())
     }
 
-    fn removal(&self, voter: &pb::Member) -> Checked {
+    fn removal(&self, voter: &pb::Member) -> CheckResult {
         let facts = self.facts;
         let voters = facts.voters().count();
         let wanted = facts.roster.voters();
@@ -196,7 +198,7 @@ impl<F: Factory, O: Observer> Check<'_, F, O> {
         self.quorum_without(voter)
     }
 
-    fn dismissal(&self, member: &pb::Member) -> Checked {
+    fn dismissal(&self, member: &pb::Member) -> CheckResult {
         let has_surplus = self.facts.voters().count() > self.facts.roster.voters();
         require(member.is_learner || has_surplus, "no spare has taken its vote")?;
         let mut machines = self.world.nodes.iter().zip(&self.join.machines);
@@ -212,25 +214,25 @@ impl<F: Factory, O: Observer> Check<'_, F, O> {
         self.facts.roster.is_retired(&member.name) || self.is_leaving(member)
     }
 
-    fn sickness(&self, member: &pb::Member) -> Checked {
+    fn sickness(&self, member: &pb::Member) -> CheckResult {
         let worked_at = self.known.worked_at.get(&MemberId(member.id));
         let idle = self.now.since(*worked_at.unwrap_or(&self.known.elected_at));
         require(idle >= self.join.replace_after, "it was neither silent nor sick")
     }
 
-    fn quorum_without(&self, member: &pb::Member) -> Checked {
+    fn quorum_without(&self, member: &pb::Member) -> CheckResult {
         self.quorum(self.facts.voters().filter(|voter| voter.id != member.id).collect())
     }
 
     /// The leader itself must have missed the member, unless another machine has its address.
-    fn silence(&self, member: &pb::Member) -> Checked {
+    fn silence(&self, member: &pb::Member) -> CheckResult {
         let answers = self.known.answers.get(&MemberId(member.id));
         let heard_at = answers.and_then(VecDeque::front).map_or(self.known.elected_at, |it| it.0);
         let is_silent = self.now.since(heard_at) >= self.join.replace_after;
         require(is_silent || member.peer_ur_ls.is_empty(), "it was not silent")
     }
 
-    fn quorum(&self, voters: Vec<&pb::Member>) -> Checked {
+    fn quorum(&self, voters: Vec<&pb::Member>) -> CheckResult {
         let running = voters.iter().filter(|voter| self.has_run(voter)).count();
         require(2 * running > voters.len(), "the running voters are then no quorum")
     }
@@ -244,6 +246,6 @@ impl<F: Factory, O: Observer> Check<'_, F, O> {
     }
 }
 
-const fn require(holds: bool, otherwise: &'static str) -> Checked {
+const fn require(holds: bool, otherwise: &'static str) -> CheckResult {
     if holds { Ok(()) } else { Err(otherwise) }
 }

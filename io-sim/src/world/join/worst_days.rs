@@ -1,4 +1,5 @@
-//! The days on which several machines are hit at once, and the operator needs the tools most.
+//! Disasters in a cluster with `--join`: several machines fail at once, and the operator must
+//! recover or restore it.
 
 use quorate_core::backup::Wanted;
 use quorate_core::backup::unattended::{self, Request};
@@ -10,7 +11,7 @@ use quorate_core::start::Decision;
 use crate::world::checks::acknowledged_writes::{KNOWN_AFTER, ORACLE};
 use crate::world::driver::{Phase, SECOND, World};
 use crate::world::factory::Factory;
-use crate::world::faults::host_mistakes::Sequel;
+use crate::world::faults::host_mistakes::FollowUp;
 use crate::world::faults::start_mistakes::log_of_restore;
 use crate::world::observe::{Observer, Verdict};
 use crate::world::operations::membership::MemberList;
@@ -48,7 +49,11 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// A member acknowledges a put, of which the others may not know yet that it is committed.
     pub(crate) fn note_written(&mut self) {
         if let Some((survivors, rest)) = self.join.as_mut().and_then(|join| join.loss.take()) {
-            self.schedule_sequel(0, self.now(), Sequel::LoseOthers(survivors, rest));
+            self.schedule_follow_up(
+                0,
+                self.now(),
+                FollowUp::LoseOthers { survivors, downtime: rest },
+            );
         }
     }
 

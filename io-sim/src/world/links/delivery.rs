@@ -229,7 +229,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.greet(at, from);
         self.nodes[at].host.greeted.contains(&from)
             && self.nodes[at].config.cluster == self.nodes[from].config.cluster
-            && !self.turns_away(at, from, sender)
+            && !self.rejects_as_removed(at, from, sender)
             && self.nodes[at].host.admits(sender)
     }
 
@@ -245,7 +245,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             return false;
         }
         let Node { disk, applied, .. } = &mut self.nodes[node];
-        disk.stage(applied.0, LogIndex(meta.index), content)
+        disk.stage(applied.index, LogIndex(meta.index), content)
     }
 }
 

@@ -14,7 +14,7 @@ use quorate_core::start::{Answer, Greeting, HistoryId};
 use quorate_proto::etcdserverpb as pb;
 
 use super::network::Place;
-use crate::world::checks::acknowledged_writes::Shown;
+use crate::world::checks::acknowledged_writes::ReportedProgress;
 use crate::world::driver::{Event, MILLISECOND, SECOND, World};
 use crate::world::factory::Factory;
 use crate::world::observe::Observer;
@@ -31,7 +31,7 @@ pub(crate) enum Exchange {
     /// Its question, or its profile, arrives at this URL.
     Question(String, Option<Box<Profile>>),
     /// The outcome of that question returns.
-    Answer(Input, Box<Truth>),
+    Answer(Input, Box<AnswerFacts>),
     /// The machine of this number connects to it.
     Greeting(usize),
     /// This record is on its disk.
@@ -40,14 +40,14 @@ pub(crate) enum Exchange {
 
 /// The facts about an answer that only the simulator knows.
 #[derive(Default)]
-pub(crate) struct Truth {
+pub(crate) struct AnswerFacts {
     /// The members that have answered.
     pub(crate) from: Vec<MemberId>,
     /// Those of them that follow the asker and have no defect, each with its last applied entry.
     pub(crate) sound: Vec<(MemberId, LogIndex)>,
-    /// The members of which those know another disk than the asker's.
+    /// The members that those who answered have known with another disk than the asker's.
     known: Vec<MemberId>,
-    shown: Option<Shown>,
+    shown: Option<ReportedProgress>,
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
@@ -136,6 +136,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// A message of a member's `Lifecycle` arrives, or one for it.
     pub(crate) fn exchange(&mut self, node: usize, run: u64, exchange: Exchange) {
+        // The process that this belongs to has ended, or has closed its connections since.
         if run != self.nodes[node].host.run {
             return;
         }
@@ -144,10 +145,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         match exchange {
             Exchange::Question(url, profile) => self.answer_at(node, url, profile.as_deref()),
-            Exchange::Answer(input, truth) => {
-                self.note_replies(node, &input, &truth);
-                self.note_shown(node, truth.shown);
-                self.nodes[node].host.told_of.extend(truth.known);
+            Exchange::Answer(input, answer_facts) => {
+                self.note_replies(node, &input, &answer_facts);
+                self.note_shown(node, answer_facts.shown);
+                self.nodes[node].host.told_of.extend(answer_facts.known);
                 self.turn_lifecycle(node, Some(input));
             }
             Exchange::Greeting(from) if self.is_greeting_due(from, node) => self.greet(node, from),
@@ -208,16 +209,17 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn answer_at(&mut self, node: usize, url: String, profile: Option<&Profile>) {
         let machines = self.resolve(&url);
         let hangs = |at: &usize| {
-            *at != node && !self.is_linked(node, *at) || self.resumes_at(*at).is_some()
+            let is_cut_off = *at != node && !self.is_linked(node, *at);
+            is_cut_off || self.resumes_at(*at).is_some()
         };
         let may_time_out = machines.iter().any(hangs);
         let answers = |at: &usize| !hangs(at) && self.nodes[*at].host.lifecycle.is_some();
         let reached: Vec<usize> = machines.iter().copied().filter(answers).collect();
-        let mut truth = Truth::default();
+        let mut answer_facts = AnswerFacts::default();
         for &at in reached.iter().filter(|at| profile.is_none() || self.knows_profiles(**at)) {
-            truth.from.extend(self.nodes[at].is_up().then(|| self.nodes[at].id()));
-            truth.sound.extend(self.progress_if_sound(at, self.nodes[node].id()));
-            truth.known.extend(self.other_disks_known(at, node));
+            answer_facts.from.extend(self.nodes[at].is_up().then(|| self.nodes[at].id()));
+            answer_facts.sound.extend(self.progress_if_sound(at, self.nodes[node].id()));
+            answer_facts.known.extend(self.other_disks_known(at, node));
         }
         let input = match profile {
             Some(profile) => {
@@ -228,7 +230,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             None => {
                 let outcome = reached.first().map(|at| self.members_page(*at, node));
-                truth.shown = reached.first().and_then(|at| self.shown_by(*at));
+                answer_facts.shown = reached.first().and_then(|at| self.shown_by(*at));
                 let identity = reached.first().and_then(|at| self.lifecycle_of(*at)?.identity());
                 Input::Answered { url, outcome: outcome.ok_or(NO_CONNECTION.into()), identity }
             }
@@ -237,7 +239,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         if may_time_out && self.orders[node].rng.below(2) == 0 {
             at = self.orders[node].end_of(at, ANSWER_MAX);
         }
-        self.schedule_exchange(node, at, Exchange::Answer(input, truth.into()));
+        self.schedule_exchange(node, at, Exchange::Answer(input, answer_facts.into()));
     }
 
     fn reply(&mut self, at: usize, asker: &Profile) -> Reply {

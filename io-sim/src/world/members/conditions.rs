@@ -10,7 +10,7 @@ use quorate_core::input::Memory;
 use quorate_core::member::StateInput;
 use quorate_core::time::Time;
 
-use crate::world::driver::{Ending, Event, Phase, World};
+use crate::world::driver::{Event, FaultEnd, Phase, World};
 use crate::world::factory::Factory;
 use crate::world::observe::{Observer, Verdict};
 use crate::world::plan::Fault;
@@ -28,7 +28,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             Fault::FillDisk { rest, .. } => {
                 self.nodes[node].space.fill(rest);
                 self.report_size(node);
-                self.end_after(node, rest, Ending::FullDisk);
+                self.end_after(node, rest, FaultEnd::FullDisk);
             }
             Fault::Starve { level, rest, .. } => {
                 let memory = match MemoryLeft::of(level) {
@@ -36,7 +36,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                     MemoryLeft::None => Memory::Out,
                 };
                 self.give_state(node, StateInput::Memory(memory));
-                self.end_after(node, rest, Ending::LowMemory);
+                self.end_after(node, rest, FaultEnd::LowMemory);
             }
             Fault::RewriteFiles { .. } => _ = self.defragment(node, Work::RequestedDefragmentation),
             _ => return false,
@@ -44,7 +44,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         true
     }
 
-    pub(crate) fn end_after(&mut self, node: usize, rest: u64, ending: Ending) {
+    pub(crate) fn end_after(&mut self, node: usize, rest: u64, ending: FaultEnd) {
         let at = self.now().saturating_add(rest);
         let boot = self.nodes[node].boot;
         self.queue.push(at, Class::Fault, Event::Ends(node, boot, ending));

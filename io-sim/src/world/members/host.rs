@@ -8,9 +8,9 @@ use quorate_core::lifecycle::{Identity, Lifecycle};
 use quorate_core::member::Config;
 use quorate_core::start::Flags;
 
-use crate::world::checks::acknowledged_writes::Ballot;
-use crate::world::checks::spin::Spin;
-use crate::world::faults::impostors::Stray;
+use crate::world::checks::acknowledged_writes::ElectionRecord;
+use crate::world::checks::spin::BusyLoopDetector;
+use crate::world::faults::impostors::Impostor;
 
 /// The small files of a data directory, and what the simulator notes about it.
 #[derive(Clone, Default)]
@@ -39,7 +39,8 @@ pub(crate) struct Host {
     /// The URLs that lead to this machine.
     pub(crate) urls: Vec<String>,
     pub(crate) files: Files,
-    pub(crate) stray: Option<Stray>,
+    /// Set if its directory is not that of a member of the cluster under test.
+    pub(crate) impostor: Option<Impostor>,
     /// The operator starts no process before this time.
     pub(crate) off_until: u64,
     /// The disk with the log is not mounted before this time.
@@ -47,7 +48,7 @@ pub(crate) struct Host {
     pub(crate) lifecycle: Option<Lifecycle>,
     /// Whether its process has started with the `--join` of a second cluster.
     pub(crate) has_other_list: bool,
-    pub(crate) ballot: Ballot,
+    pub(crate) elections: ElectionRecord,
     /// The URLs with which its connections have greeted.
     pub(crate) greets_with: Vec<String>,
     /// The machines that have greeted in this run, by number.
@@ -58,7 +59,7 @@ pub(crate) struct Host {
     pub(crate) armed: u64,
     /// It grows with each end and each decision. Answers reach no later run.
     pub(crate) run: u64,
-    pub(crate) spin: Spin,
+    pub(crate) spin: BusyLoopDetector,
 }
 
 impl Host {
@@ -71,18 +72,18 @@ impl Host {
             urls: own.map_or_else(Vec::new, |peer| peer.peer_urls.clone()),
             flags: Flags { cluster, member, peers, is_new: true, election_timeout },
             files: Files::default(),
-            stray: None,
+            impostor: None,
             off_until: 0,
             log_mounted_at: 0,
             lifecycle: None,
             has_other_list: false,
-            ballot: Ballot::default(),
+            elections: ElectionRecord::default(),
             greets_with: Vec::new(),
             greeted: BTreeSet::new(),
             told_of: BTreeSet::new(),
             armed: 0,
             run: 0,
-            spin: Spin::default(),
+            spin: BusyLoopDetector::default(),
         }
     }
 
@@ -95,7 +96,7 @@ impl Host {
     pub(crate) fn end(&mut self) {
         self.lifecycle = None;
         self.told_of.clear();
-        self.ballot.forget_shown();
+        self.elections.forget_shown();
         self.close_connections();
     }
 

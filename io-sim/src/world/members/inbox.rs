@@ -1,4 +1,4 @@
-//! The inputs that wait for a machine's turn.
+//! The inputs that wait for a state machine's turn.
 //!
 //! ```text
 //!   arrival --------------------------------------------> ready --> turns
@@ -19,7 +19,7 @@ use quorate_core::ids::MemberId;
 use quorate_core::member::{ReplicaInput, StateInput};
 use quorate_proto::raftpb::MessageType;
 
-use super::order::{Order, SHORT_DELAY};
+use super::order::{SHORT_DELAY, ShellChoices};
 
 /// A kind is rare if at most one of so many inputs has it, not counting its first two.
 const RARE_ONE_IN: u64 = 200;
@@ -52,7 +52,7 @@ pub(crate) enum Delay {
     Barrier,
 }
 
-/// An input of either machine.
+/// An input of either state machine.
 pub(crate) trait Input {
     fn route(&self) -> (Source, Delay);
     /// The name of its kind.
@@ -131,12 +131,13 @@ impl Input for StateInput {
 pub(crate) struct Arrival<I> {
     pub(crate) input: I,
     pub(crate) at: u64,
-    /// Number of turns that have led to it: see [`Flood`](crate::world::checks::spin::Flood).
+    /// Number of turns that have led to it: see
+    /// [`MessageStormDetector`](crate::world::checks::spin::MessageStormDetector).
     pub(crate) depth: u64,
 }
 
 /// The late inputs of one source.
-struct Hold<I> {
+struct DelayedInputs<I> {
     source: Source,
     until: u64,
     /// Whether it has only inputs with [`Delay::Usual`].
@@ -146,10 +147,10 @@ struct Hold<I> {
     arrivals: Vec<Arrival<I>>,
 }
 
-/// The inputs of one machine.
+/// The inputs of one state machine.
 pub(crate) struct Inbox<I> {
     ready: VecDeque<Arrival<I>>,
-    holds: Vec<Hold<I>>,
+    holds: Vec<DelayedInputs<I>>,
     /// Number of inputs of each kind, and of all, over all runs of the member.
     counts: BTreeMap<&'static str, u64>,
     total: u64,
@@ -164,7 +165,7 @@ impl<I> Default for Inbox<I> {
 impl<I: Input> Inbox<I> {
     /// Adds an input. Returns the time at which [`release_due`](Self::release_due) must be called,
     /// if a hold begins.
-    pub(crate) fn push(&mut self, arrival: Arrival<I>, order: &mut Order) -> Option<u64> {
+    pub(crate) fn push(&mut self, arrival: Arrival<I>, order: &mut ShellChoices) -> Option<u64> {
         if order.is_fixed() {
             self.ready.push_back(arrival);
             return None;
@@ -193,10 +194,11 @@ impl<I: Input> Inbox<I> {
         if let Some(until) = until {
             let is_usual = delay == Delay::Usual;
             let arrivals = vec![arrival];
-            self.holds.push(Hold { source, until, is_usual, is_rare, arrivals });
+            self.holds.push(DelayedInputs { source, until, is_usual, is_rare, arrivals });
             return Some(until);
         }
-        let mut meets = |hold: &Hold<I>| (is_rare || !hold.is_rare) && order.rng.below(3) == 0;
+        let mut meets =
+            |hold: &DelayedInputs<I>| (is_rare || !hold.is_rare) && order.rng.below(3) == 0;
         self.release(&mut meets);
         self.ready.push_back(arrival);
         self.release(&mut meets);
@@ -214,7 +216,7 @@ impl<I: Input> Inbox<I> {
         self.release(|hold| hold.until <= now);
     }
 
-    fn release(&mut self, mut ends: impl FnMut(&Hold<I>) -> bool) {
+    fn release(&mut self, mut ends: impl FnMut(&DelayedInputs<I>) -> bool) {
         self.ready.extend(self.holds.extract_if(.., |it| ends(it)).flat_map(|it| it.arrivals));
     }
 
@@ -263,7 +265,7 @@ mod tests {
     fn orders(inputs: &[(char, Source, Delay)]) -> Vec<String> {
         let plan = Plan::calm(1, Shape { rate: 1, ..Shape::R3 });
         let chance = u32::MAX.into();
-        let mut order = Order::new(&plan, &[Setup::Reorder { chance, rest: SECOND }], 0);
+        let mut order = ShellChoices::new(&plan, &[Setup::Reorder { chance, rest: SECOND }], 0);
         let run = |_| {
             let mut inbox = Inbox::default();
             // An input of a rare kind would always be held.

@@ -14,7 +14,7 @@ use quorate_core::storage::LogContents;
 use super::node::Node;
 use crate::world::driver::{Event, MILLISECOND, World};
 use crate::world::factory::Factory;
-use crate::world::faults::impostors::Stray;
+use crate::world::faults::impostors::Impostor;
 use crate::world::links::exchanges::Exchange;
 use crate::world::observe::{Observer, Verdict};
 use crate::world::queue::Class;
@@ -41,7 +41,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         let settings = self.join_settings(node);
         let member = &mut self.nodes[node];
-        member.host.has_other_list = member.host.stray == Some(Stray::Successor);
+        member.host.has_other_list = member.host.impostor == Some(Impostor::Successor);
         let place = (node as u64 + 1) << 32 | member.host.run;
         let seed = Rng::new(self.plan.seed, Purpose::Operator, place).bits();
         let mut lifecycle = Lifecycle::new(settings, member.host.files.identity.clone(), seed);
@@ -49,7 +49,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             member.host.lifecycle = Some(lifecycle);
             return self.open(node, Vec::new());
         }
-        let (Config { cluster, member: id, .. }, host) = (&member.config, &mut member.host);
+        let Config { cluster, member: id, .. } = &member.config;
+        let host = &mut member.host;
         let log = BlankLog { cluster: *cluster, member: *id, is_first: host.files.is_first_log };
         let log = (is_mounted && host.files.has_log).then_some(log);
         let local = member.clock.local(now);
@@ -75,8 +76,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    pub(crate) fn start_after(&mut self, node: usize, rest: u64) {
-        self.queue.push(self.now().saturating_add(rest), Class::Fault, Event::Start(node));
+    pub(crate) fn start_after(&mut self, node: usize, downtime: u64) {
+        self.queue.push(self.now().saturating_add(downtime), Class::Fault, Event::Start(node));
     }
 
     /// The end of the process's pause, if it is paused now.
@@ -84,7 +85,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         Some(self.nodes[node].paused_until.min(self.plan.healing())).filter(|at| self.now() < *at)
     }
 
-    /// The machine's timer is due, or its view has changed.
+    /// The timer of the `Lifecycle` is due, or its view has changed.
     pub(crate) fn wake_lifecycle(&mut self, node: usize) {
         if let Some(at) = self.resumes_at(node) {
             return self.queue.push(at, Class::Machine, Event::Lifecycle(node));
@@ -98,7 +99,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.turn_lifecycle(node, None);
     }
 
-    /// The machine of a running process, with the newest view.
+    /// The `Lifecycle` of a running process, with the newest view.
     pub(crate) fn lifecycle_of(&mut self, node: usize) -> Option<&mut Lifecycle> {
         let member = &mut self.nodes[node];
         let lifecycle = member.host.lifecycle.as_mut()?;
@@ -108,7 +109,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         Some(lifecycle)
     }
 
-    /// Gives the machine an input, and executes its outputs.
+    /// Gives the `Lifecycle` an input, and executes its outputs.
     pub(crate) fn turn_lifecycle(&mut self, node: usize, input: Option<Input>) {
         let now = self.nodes[node].clock.local(self.now());
         let run = self.nodes[node].host.run;
@@ -125,6 +126,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             && self.nodes[node].host.spin.count_output()
         {
             self.execute_lifecycle(node, output);
+            // The output may have ended the process, or begun a new run of it.
             if self.nodes[node].host.run != run {
                 return;
             }
@@ -135,7 +137,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         lifecycle.check_invariants();
         let wake = lifecycle.poll_timeout();
         if let Some(how) = member.host.spin.end_turn(now, wake.filter(|_| !is_paused), 0) {
-            return self.object_to_spin(node, "life", &how);
+            return self.report_busy_loop(node, "life", &how);
         }
         let Some(wake) = wake else { return };
         let at = member.clock.world(wake.at).max(self.queue.now() + 1);
@@ -207,11 +209,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// An emptied member may found a cluster beside its own only if no peer has told it better.
+    /// An emptied member may found a cluster beside its own only if no peer could reach it.
     fn check_founding(&mut self, node: usize, decision: &Decision) {
         let member = &self.nodes[node];
         let is_alone = decision.is_founder && decision.peers.len() == 1 && member.has_lost_disk;
-        if decision.cluster == self.cluster && !is_alone || member.host.stray.is_some() {
+        let is_same_cluster = decision.cluster == self.cluster && !is_alone;
+        if is_same_cluster || member.host.impostor.is_some() {
             return;
         }
         let was_reachable = (0..self.nodes.len()).any(|other| self.has_long_dialed(other, node));
@@ -220,7 +223,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.object(Verdict::Correctness, "history", what);
         }
         self.count_fired("second-cluster");
-        self.nodes[node].host.stray = Some(Stray::Mistaken);
+        self.nodes[node].host.impostor = Some(Impostor::Mistaken);
     }
 
     fn create_log(&mut self, node: usize, decision: Decision) {
@@ -289,8 +292,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.twins.note_replica(node, &input);
         let member = &mut self.nodes[node];
         let now = member.clock.local(self.queue.now());
-        if let Some(machines) = &mut member.machines {
-            self.factory.handle_replica(&mut machines.replica, now, input);
+        if let Some(state_machines) = &mut member.state_machines {
+            self.factory.handle_replica(&mut state_machines.replica, now, input);
         }
     }
 

@@ -1,10 +1,10 @@
-//! The turns of a member's two machines.
+//! The turns of a member's two state machines.
 //!
 //! ```text
 //!   inbox --> inputs, and the timer --> outputs, one by one --> checks --> next turn, next timer
 //! ```
 //!
-//! A turn happens at one instant of the simulator. The machine then stays busy for a while.
+//! A turn happens at one instant of the simulator. The state machine then stays busy for a while.
 
 use quorate_core::Machine;
 use quorate_core::ids::LogIndex;
@@ -13,8 +13,8 @@ use quorate_core::time::Time;
 use quorate_proto::raftpb::MessageType;
 
 use super::inbox::Arrival;
-use super::node::Part;
-use super::order::Course;
+use super::node::{AppliedState, Part};
+use super::order::TurnPlan;
 use super::recorded::Replay;
 use super::turns::{PlannedCrash, has_room};
 use crate::world::driver::{Event, World};
@@ -47,7 +47,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         Arrival { input, at: self.now(), depth: self.queue.depth }
     }
 
-    /// Gives a machine the held inputs whose time is over.
+    /// Gives a state machine the held inputs whose time is over.
     pub(crate) fn release_inputs(&mut self, node: usize, part: Part) {
         match part {
             Part::Replica => self.nodes[node].replica_inbox.release_due(self.queue.now()),
@@ -78,7 +78,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let now = self.queue.now();
         let member = &mut self.nodes[node];
         let turn = &mut member.turns[part as usize];
-        if turn.is_due || member.machines.is_none() {
+        if turn.is_due || member.state_machines.is_none() {
             return;
         }
         turn.is_due = true;
@@ -113,12 +113,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.review_clients(node);
     }
 
-    /// Gives a machine the inputs and the timer of one turn.
+    /// Gives a state machine the inputs and the timer of one turn.
     fn feed(&mut self, node: usize, part: Part) {
         let now = self.queue.now();
         let member = &mut self.nodes[node];
-        let Course { inputs, timeout_after, duration } =
-            self.orders[node].course(member.ready_inputs(part));
+        let TurnPlan { inputs, timeout_after, duration } =
+            self.orders[node].plan_turn(member.ready_inputs(part));
         let last_at = std::mem::replace(&mut member.turns[part as usize].last_at, now);
         member.turns[part as usize].first_clock = None;
         let mut at = last_at.max(now.saturating_sub(duration));
@@ -141,8 +141,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// Notes that a machine takes an input. The turn's time `at` advances to the input's arrival.
-    /// Returns the input, and the member's clock at that time.
+    /// Notes that a state machine takes an input. The turn's time `at` advances to the input's
+    /// arrival. Returns the input, and the member's clock at that time.
     fn take_input<I: Describe>(&mut self, node: usize, it: Arrival<I>, at: &mut u64) -> (I, Time) {
         *at = it.at.max(*at);
         self.queue.depth = self.queue.depth.max(it.depth + 1);
@@ -175,8 +175,8 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.tell_shell(&ShellObservation::Took(Sent::of(from, member, message)));
             }
         }
-        let Some(machines) = &mut self.nodes[node].machines else { return };
-        self.factory.handle_replica(&mut machines.replica, clock, input);
+        let Some(state_machines) = &mut self.nodes[node].state_machines else { return };
+        self.factory.handle_replica(&mut state_machines.replica, clock, input);
     }
 
     fn feed_state(&mut self, node: usize, at: &mut u64) {
@@ -197,20 +197,20 @@ impl<F: Factory, O: Observer> World<F, O> {
         step: impl FnOnce(&F, &mut F::State) -> T,
     ) -> Option<T> {
         let Some(fault) = self.due_read_fault(node) else {
-            return Some(step(&self.factory, &mut self.nodes[node].machines.as_mut()?.state));
+            return Some(step(&self.factory, &mut self.nodes[node].state_machines.as_mut()?.state));
         };
-        let state = &mut self.nodes[node].machines.as_mut()?.state;
+        let state = &mut self.nodes[node].state_machines.as_mut()?.state;
         Some(fault.during(|| step(&self.factory, state)))
     }
 
     fn feed_timeout(&mut self, node: usize, part: Part, local: Time) {
         self.nodes[node].turns[part as usize].first_clock.get_or_insert(local);
-        let Some(machines) = &mut self.nodes[node].machines else { return };
+        let Some(state_machines) = &mut self.nodes[node].state_machines else { return };
         self.trace.take(&u8::MAX);
         match part {
-            Part::Replica => machines.replica.handle_timeout(local),
+            Part::Replica => state_machines.replica.handle_timeout(local),
             Part::State => {
-                machines.replay.iter_mut().for_each(|replay| replay.handle_timeout(local));
+                state_machines.replay.iter_mut().for_each(|replay| replay.handle_timeout(local));
                 self.step_state(node, |_, state| state.handle_timeout(local));
             }
         }
@@ -234,23 +234,23 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.tell_shell(&ShellObservation::EtcdKnown { member, has_etcd_members });
             }
             // The entries that the state has applied since the damage are lost, too.
-            StateInput::Damaged { .. } => self.nodes[node].applied = (LogIndex(0), 0),
+            StateInput::Damaged { .. } => self.nodes[node].applied = AppliedState::default(),
             _ => {}
         }
     }
 
     /// Does something with the replay of a member's recording, if it has one.
     fn replay(&mut self, node: usize, work: impl FnOnce(&mut Replay<F>) -> Result<(), String>) {
-        let machines = self.nodes[node].machines.as_mut();
-        if let Some(Err(what)) = machines.and_then(|it| it.replay.as_mut()).map(work) {
+        let state_machines = self.nodes[node].state_machines.as_mut();
+        if let Some(Err(what)) = state_machines.and_then(|it| it.replay.as_mut()).map(work) {
             let what = format!("the recording of member {}: {what}", self.nodes[node].id());
             self.object(Verdict::Correctness, "recording", what);
         }
     }
 
     fn drain_replica(&mut self, node: usize) {
-        while let Some(machines) = &mut self.nodes[node].machines
-            && let Some(output) = machines.replica.poll_output()
+        while let Some(state_machines) = &mut self.nodes[node].state_machines
+            && let Some(output) = state_machines.replica.poll_output()
         {
             self.trace.take(&output);
             self.note(Some(node), || output.describe());
@@ -265,9 +265,9 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     fn drain_state(&mut self, node: usize) {
         while let Some(output) = self.step_state(node, F::poll_state).flatten()
-            && let Some(machines) = &mut self.nodes[node].machines
+            && let Some(state_machines) = &mut self.nodes[node].state_machines
         {
-            machines.replay.iter_mut().for_each(|replay| replay.note(&output));
+            state_machines.replay.iter_mut().for_each(|replay| replay.note(&output));
             self.trace.take(&output);
             self.note(Some(node), || output.describe());
             let is_optional = matches!(output, StateOutput::Note(_) | StateOutput::Backup { .. });
@@ -288,7 +288,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// A planned crash comes at the same output with and without those that are optional.
     fn goes_on(&mut self, node: usize, part: Part, is_optional: bool) -> bool {
         self.steps.count();
-        self.flood.outputs += 1;
+        self.message_storm.outputs += 1;
         let planned = self.nodes[node].planned_crash.as_mut().filter(|_| !is_optional);
         if let Some(rest) = planned.and_then(PlannedCrash::count_output) {
             self.crash(node, rest, Stop::Crash);
@@ -296,23 +296,23 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.nodes[node].is_up() && self.nodes[node].turns[part as usize].spin.count_output()
     }
 
-    /// Checks the machine, and schedules its next turn and its next timer.
+    /// Checks the state machine, and schedules its next turn and its next timer.
     fn end_turn(&mut self, node: usize, part: Part) {
         let now = self.queue.now();
         let member = &mut self.nodes[node];
         let timer = member.timer(part);
         let work = member.catch_up_steps(part);
-        let Some(machines) = &member.machines else { return };
+        let Some(state_machines) = &member.state_machines else { return };
         let turn = &mut member.turns[part as usize];
         turn.is_running = false;
         let how = turn.spin.end_turn(member.clock.local(now), timer, work);
-        let flood = self.flood.check(self.queue.depth, self.plan.machines());
-        if let Some(how) = how.as_deref().or(flood) {
-            return self.object_to_spin(node, part.name(), how);
+        let message_storm = self.message_storm.check(self.queue.depth, self.plan.machines());
+        if let Some(how) = how.as_deref().or(message_storm) {
+            return self.report_busy_loop(node, part.name(), how);
         }
         match part {
-            Part::Replica => self.factory.check_replica(&machines.replica),
-            Part::State => self.factory.check_state(&machines.state),
+            Part::Replica => self.factory.check_replica(&state_machines.replica),
+            Part::State => self.factory.check_state(&state_machines.state),
         }
         self.follow_inbox(node, part, None);
         let Some(timer) = timer else { return };

@@ -1,13 +1,13 @@
-//! One member: two machines with an inbox each, a clock, a disk, and the power switch.
+//! One member: two state machines with an inbox each, a clock, a disk, and the power switch.
 //!
 //! ```text
 //!   arrivals -> inbox --take turns--> machine --outputs, in order--> disk, network, the other
 //!                                        ^ power may go between any two outputs
 //! ```
 //!
-//! A machine takes in what has gathered since its last turn, then its outputs are executed one
-//! by one. How long a turn takes, and so how much gathers, is drawn; a lag of applying or a pause
-//! is nothing but a very long turn.
+//! A state machine takes in what has gathered since its last turn, then its outputs are executed
+//! one by one. How long a turn takes, and so how much gathers, is drawn; a lag of applying or a
+//! pause is nothing but a very long turn.
 
 #[allow(deprecated)]
 pub use crate::released::Build;
@@ -38,18 +38,18 @@ use super::turns::{ConfStateIndex, PlannedCrash};
 use crate::world::backup::single::Directory;
 use crate::world::backup::writers::RunningBackup;
 use crate::world::bucket::Objects;
-use crate::world::checks::spin::Spin;
+use crate::world::checks::spin::BusyLoopDetector;
 use crate::world::disk::space::Space;
 use crate::world::disk::{Disk, Log, Store};
 use crate::world::factory::Factory;
 use crate::world::faults::host_mistakes::OldCopy;
-use crate::world::faults::impostors::STRAY;
+use crate::world::faults::impostors::IMPOSTOR;
 use crate::world::faults::read_fault::ReadFault;
 use crate::world::plan::Setup;
 use crate::world::rng::Rng;
 use crate::world::table::Content;
 
-/// Which of the two.
+/// Names one of the two state machines of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     /// The replica.
@@ -67,26 +67,40 @@ impl Part {
     }
 }
 
-/// When a machine has its turn.
+/// When a state machine has its turn.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Turn {
-    /// A turn is on its way.
+    /// Whether the next turn is already in the event queue.
     pub(crate) is_due: bool,
-    /// It cannot begin before.
+    /// The next turn cannot begin before this time.
     pub(crate) busy_until: u64,
     /// The world's instant of the earliest timer under way; 0 if none is.
     pub(crate) armed: u64,
-    /// The machine is being fed or drained.
+    /// The state machine is being fed or drained.
     pub(crate) is_running: bool,
     /// The world's instant of the last turn.
     pub(crate) last_at: u64,
     /// For a replica, the first time that it was given in that turn.
     pub(crate) first_clock: Option<Time>,
-    pub(crate) spin: Spin,
+    pub(crate) spin: BusyLoopDetector,
 }
 
-/// The machines of a member that is up.
-pub(crate) struct Machines<F: Factory> {
+/// The last entry that a member has applied, and the digest of its state after that entry.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct AppliedState {
+    pub(crate) index: LogIndex,
+    pub(crate) digest: u64,
+}
+
+/// A fault that slows applying down: each turn of the state takes `step`, up to the time `until`.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ApplyLag {
+    pub(crate) step: u64,
+    pub(crate) until: u64,
+}
+
+/// The state machines of a member that is up.
+pub(crate) struct StateMachines<F: Factory> {
     pub(crate) replica: F::Replica,
     pub(crate) state: F::State,
     pub(crate) replay: Option<Replay<F>>,
@@ -95,7 +109,7 @@ pub(crate) struct Machines<F: Factory> {
 /// A simulated member: its two state machines, clock and disk.
 pub(crate) struct Node<F: Factory> {
     pub(crate) config: Config,
-    pub(crate) machines: Option<Machines<F>>,
+    pub(crate) state_machines: Option<StateMachines<F>>,
     pub(crate) boot: u64,
     pub(crate) clock: Clock,
     pub(crate) disk: Disk,
@@ -105,13 +119,11 @@ pub(crate) struct Node<F: Factory> {
     pub(crate) turns: [Turn; 2],
     /// End of the last of its pauses, which may overlap.
     pub(crate) paused_until: u64,
-    /// A step of the state takes so long, until then.
-    pub(crate) lag: (u64, u64),
+    pub(crate) lag: ApplyLag,
     pub(crate) planned_crash: Option<PlannedCrash>,
-    /// Stays as it is, whatever it is.
+    /// Whether the machine is lost for good: the end of the faults does not heal it.
     pub(crate) is_lost: bool,
-    /// A machine that is no member yet, or no longer, has none; it may wait to become the one with
-    /// this peer URL.
+    /// On a machine that runs no member: the peer URL of the member that it waits to become.
     pub(crate) awaits: Option<String>,
     /// Like `awaits`, for the next member on this machine, once the present one is gone.
     pub(crate) awaits_next: Option<String>,
@@ -120,7 +132,7 @@ pub(crate) struct Node<F: Factory> {
     /// The members it has been.
     been: BTreeSet<MemberId>,
     pub(crate) role: Role,
-    pub(crate) applied: (LogIndex, u64),
+    pub(crate) applied: AppliedState,
     /// The last entry it acknowledged to a leader since it has this disk.
     pub(crate) acknowledged: LogIndex,
     /// The highest term in which it has sent a message since it has this disk.
@@ -148,7 +160,7 @@ pub(crate) struct Node<F: Factory> {
     pub(crate) proposals: Proposals,
     /// Frames passed on and not yet credited, by stream: to quick clients, to slow ones.
     pub(crate) credit: [Vec<(u64, usize)>; 2],
-    /// Its backup machine, while it runs.
+    /// Its state machine for backups, while it runs.
     pub(crate) backup: Option<RunningBackup>,
     /// The backup's backlog on its disk.
     pub(crate) backlog: Objects,
@@ -173,7 +185,7 @@ impl<F: Factory> Node<F> {
         let been = BTreeSet::from([config.member]);
         Self {
             config,
-            machines: None,
+            state_machines: None,
             boot: 0,
             clock,
             disk,
@@ -182,7 +194,7 @@ impl<F: Factory> Node<F> {
             state_inbox: Inbox::default(),
             turns: [Turn::default(); 2],
             paused_until: 0,
-            lag: (0, 0),
+            lag: ApplyLag::default(),
             planned_crash: None,
 
             is_lost: false,
@@ -191,7 +203,7 @@ impl<F: Factory> Node<F> {
             former_url: None,
             been,
             role: Role::default(),
-            applied: (LogIndex(0), 0),
+            applied: AppliedState::default(),
             acknowledged: LogIndex(0),
             term: Term(0),
             log_changed_at: 0,
@@ -222,7 +234,7 @@ impl<F: Factory> Node<F> {
 
     /// Its ID in the cluster under test.
     pub(crate) fn id(&self) -> MemberId {
-        if self.host.stray.is_some() { STRAY } else { self.config.member }
+        if self.host.impostor.is_some() { IMPOSTOR } else { self.config.member }
     }
 
     /// Whether it is a member, running or not.
@@ -341,7 +353,7 @@ impl<F: Factory> Node<F> {
     fn empty_disk(&mut self) {
         self.host.end();
         self.host.files = Files::default();
-        self.host.stray = None;
+        self.host.impostor = None;
         self.term = Term(0);
         self.begun_at = None;
         self.restored_at = None;
@@ -351,7 +363,7 @@ impl<F: Factory> Node<F> {
         self.disk.store = Store::default();
         self.backlog = Objects::default();
         self.disk.pace.heal();
-        self.applied = (LogIndex(0), 0);
+        self.applied = AppliedState::default();
         self.disk.stored = LogIndex(0);
         self.acknowledged = LogIndex(0);
         self.known = Arc::default();
@@ -365,7 +377,7 @@ impl<F: Factory> Node<F> {
 
     /// Whether it runs.
     pub(crate) fn is_up(&self) -> bool {
-        self.machines.is_some()
+        self.state_machines.is_some()
     }
 
     /// Whether it runs with the data of the cluster under test.
@@ -383,7 +395,7 @@ impl<F: Factory> Node<F> {
             && self.disk.store.is_idle()
     }
 
-    /// Number of inputs that a machine can take now.
+    /// Number of inputs that a state machine can take now.
     pub(crate) fn ready_inputs(&self, part: Part) -> usize {
         match part {
             Part::Replica => self.replica_inbox.ready(),
@@ -391,23 +403,23 @@ impl<F: Factory> Node<F> {
         }
     }
 
-    /// The next timer of a machine.
+    /// The next timer of a state machine.
     pub(crate) fn timer(&self, part: Part) -> Option<Wake> {
-        let machines = self.machines.as_ref()?;
+        let state_machines = self.state_machines.as_ref()?;
         match part {
-            Part::Replica => machines.replica.poll_timeout(),
-            Part::State => machines.state.poll_timeout(),
+            Part::Replica => state_machines.replica.poll_timeout(),
+            Part::State => state_machines.state.poll_timeout(),
         }
     }
 
-    /// The most steps that a machine needs for its watchers that are behind. Each step takes one of
-    /// them at least one revision further.
+    /// The most steps that a state machine needs for its watchers that are behind. Each step takes
+    /// one of them at least one revision further.
     pub(crate) fn catch_up_steps(&self, part: Part) -> u64 {
         let Some(view) = self.view.as_ref().filter(|_| part == Part::State) else { return 0 };
         view.facts().watchers_behind as u64 * view.kv().revision().get().unsigned_abs()
     }
 
-    /// Opens both machines on what the disk holds. Returns what was found.
+    /// Opens both state machines on what the disk holds. Returns what was found.
     pub(crate) fn open(
         &mut self,
         factory: &F,
@@ -438,8 +450,8 @@ impl<F: Factory> Node<F> {
         let replica = factory.open_replica(&self.config, stored.clone(), log.clone(), local)?;
         let replay = || Replay::open(factory, &self.config, self.disk.store.snapshot(), local);
         let replay = setup.contains(&Setup::Recorded {}).then(replay).transpose();
-        self.machines =
-            Some(Machines { replica, state, replay: replay.map_err(StorageFault::new)? });
+        self.state_machines =
+            Some(StateMachines { replica, state, replay: replay.map_err(StorageFault::new)? });
         self.turns.iter_mut().for_each(|turn| turn.last_at = now);
         self.disk.stored = stored.index;
         self.cuts_log_from = Some(stored.index);
@@ -482,7 +494,7 @@ impl<F: Factory> Node<F> {
 
     /// Power is gone: memory is lost, and what the disk may lose.
     pub(crate) fn lose_power(&mut self) {
-        self.machines = None;
+        self.state_machines = None;
         self.backup = None;
         self.host.end();
         self.boot += 1;
@@ -502,11 +514,11 @@ impl<F: Factory> Node<F> {
         self.disk.lose_power();
     }
 
-    /// How long a turn keeps a machine busy.
+    /// How long a turn keeps a state machine busy.
     pub(crate) fn draw_turn(&mut self, now: u64, part: Part, step_us: u64) -> u64 {
-        let (lag, until) = self.lag;
+        let ApplyLag { step, until } = self.lag;
         if part == Part::State && now < until {
-            return lag;
+            return step;
         }
         5_000 + self.rng.below(20_000) + self.rng.below(step_us * 1_000 + 1)
     }

@@ -1,7 +1,8 @@
 //! The freedoms that the contract of a [`Machine`](quorate_core::Machine) leaves to a shell.
 //!
-//! Without [`Setup::Reorder`] a machine takes its inputs in the order of their arrival, then its
-//! timer if that is due, all at one time. With it, the shell now and then departs from that order:
+//! Without [`Setup::Reorder`] a state machine takes its inputs in the order of their arrival, then
+//! its timer if that is due, all at one time. With it, the shell now and then departs from that
+//! order:
 //!
 //! | Freedom | Where |
 //! |---|---|
@@ -12,7 +13,7 @@
 //! | the time advances between the inputs of a turn | `member_loop` |
 //! | the log and the store are late, and gather batches | `outputs` |
 //! | the store syncs without a request | `outputs` |
-//! | a peer answers a question, or greets, late | `start` |
+//! | a peer answers a question, or greets, late | `exchanges` |
 //!
 //! The network delays the other outputs, and a crash loses them in any combination.
 //!
@@ -31,17 +32,18 @@ const LARGE_TURN: usize = 1_024;
 const PLACE: u64 = 1 << 40;
 
 /// The choices of one machine's shell.
-pub(crate) struct Order {
+pub(crate) struct ShellChoices {
     pub(crate) rng: Rng,
+    /// The probability of each departure from the usual order.
     chance: u32,
     /// The longest delay of an input.
-    rest: u64,
+    delay_max: u64,
     /// When faults end.
     healing: u64,
 }
 
-/// The course of one turn.
-pub(crate) struct Course {
+/// How the shell runs one turn of a state machine.
+pub(crate) struct TurnPlan {
     /// Number of inputs that it takes.
     pub(crate) inputs: usize,
     /// Number of inputs after which `handle_timeout` is called, whether or not a timer is due.
@@ -50,15 +52,15 @@ pub(crate) struct Course {
     pub(crate) duration: u64,
 }
 
-impl Order {
+impl ShellChoices {
     pub(crate) fn new(plan: &Plan, setup: &[Setup], node: usize) -> Self {
         let freedom = setup.iter().find_map(|it| match *it {
             Setup::Reorder { chance, rest } => Some((chance as u32, rest)),
             _ => None,
         });
-        let (chance, rest) = freedom.unwrap_or_default();
+        let (chance, delay_max) = freedom.unwrap_or_default();
         let rng = Rng::new(plan.seed, Purpose::Step, PLACE + 1 + node as u64);
-        Self { rng, chance, rest, healing: plan.healing() }
+        Self { rng, chance, delay_max, healing: plan.healing() }
     }
 
     /// Whether the shell always keeps the usual order.
@@ -71,35 +73,35 @@ impl Order {
         self.rng.hits(self.chance)
     }
 
-    /// The end of a delay that begins at `from`, and would last for `rest`.
-    pub(crate) fn end_of(&self, from: u64, rest: u64) -> u64 {
-        from.saturating_add(rest).min(self.healing.max(from.saturating_add(SHORT_DELAY)))
+    /// The end of a delay that begins at `from`, and would last for `delay`.
+    pub(crate) fn end_of(&self, from: u64, delay: u64) -> u64 {
+        from.saturating_add(delay).min(self.healing.max(from.saturating_add(SHORT_DELAY)))
     }
 
     /// The time of something that is due `at`: now and then it is up to `longest` late.
     pub(crate) fn delay(&mut self, at: u64, longest: u64) -> u64 {
-        let rest = if self.departs() { self.rng.below(longest) } else { 0 };
-        self.end_of(at, rest)
+        let delay = if self.departs() { self.rng.below(longest) } else { 0 };
+        self.end_of(at, delay)
     }
 
     /// The time until which an input is held back, if it is. Long delays of frequent inputs would
     /// only stop the member, so they begin at rare ones.
     pub(crate) fn hold(&mut self, now: u64, is_rare: bool) -> Option<u64> {
         let (chance, longest) = match is_rare {
-            true => (self.chance.saturating_mul(2), self.rest),
-            false => (self.chance / 4, self.rest.min(2 * SHORT_DELAY)),
+            true => (self.chance.saturating_mul(2), self.delay_max),
+            false => (self.chance / 4, self.delay_max.min(2 * SHORT_DELAY)),
         };
-        let rest = self.rng.hits(chance).then(|| self.rng.below(longest))?;
-        Some(self.end_of(now, rest))
+        let delay = self.rng.hits(chance).then(|| self.rng.below(longest))?;
+        Some(self.end_of(now, delay))
     }
 
-    /// The course of a turn for which so many inputs wait.
-    pub(crate) fn course(&mut self, waiting: usize) -> Course {
+    /// Plans a turn for which so many inputs wait.
+    pub(crate) fn plan_turn(&mut self, waiting: usize) -> TurnPlan {
         let mut inputs = waiting.min(if self.is_fixed() { TURN_INPUTS_MAX } else { LARGE_TURN });
         if inputs > 1 && self.departs() {
             inputs = self.rng.between(1, inputs as u64) as usize;
         }
         let timeout_after = self.departs().then(|| self.rng.below(inputs as u64 + 1) as usize);
-        Course { inputs, timeout_after, duration: if self.departs() { SHORT_DELAY } else { 0 } }
+        TurnPlan { inputs, timeout_after, duration: if self.departs() { SHORT_DELAY } else { 0 } }
     }
 }

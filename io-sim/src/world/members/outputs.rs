@@ -14,7 +14,7 @@ use quorate_core::watch::{HistoryRead, HistorySlices};
 use quorate_proto::peer::PeerMessage;
 use quorate_proto::raftpb::{self, MessageType};
 
-use super::node::Part;
+use super::node::{AppliedState, Part};
 use super::releases::date_report;
 use crate::world::backup::single::OWN_TOKEN;
 use crate::world::client::ToClient;
@@ -67,7 +67,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             ReplicaOutput::Note(note) => {
                 self.tell_note(member, &note);
                 self.follow_fitness(node, &note);
-                let has_one_history = self.nodes[node].is_member() && self.crossed.is_none();
+                let has_one_history = self.nodes[node].is_member() && self.exception.is_none();
                 self.twins.follow(node, &note, has_one_history);
                 if let Some(input) = Input::of_note(&note) {
                     self.turn_lifecycle(node, Some(input));
@@ -138,7 +138,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let member = self.nodes[node].id();
         if let ToState::Role(role) = message {
             self.nodes[node].role = role;
-            if self.is_inside(node) {
+            if self.is_surviving(node) {
                 self.calm.role_changed_at = self.now();
             }
             self.note_role(node);
@@ -154,7 +154,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         match &message {
             ToState::Role(role) if role.leader.is_some() => {
                 self.check_election(node);
-                self.nodes[node].host.ballot.forget_shown();
+                self.nodes[node].host.elections.forget_shown();
             }
             ToState::Committed { entries } => self.note_commits(node, entries),
             _ => {}
@@ -190,7 +190,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             ToReplica::Applied { index, digest } => {
                 let digest = if self.etcd.has_joined { 0 } else { digest };
-                self.nodes[node].applied = (index, digest);
+                self.nodes[node].applied = AppliedState { index, digest };
                 let past = self.past.entry(member).or_default();
                 past.applied = past.applied.max(index);
                 self.tell(&Observation::Applied { member, index, digest });

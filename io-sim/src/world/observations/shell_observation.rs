@@ -1,5 +1,5 @@
 //! Events in a member's shell besides [`Observation`](super::observe::Observation)s: views,
-//! notes, messages between the two machines, and the results of locks and elections.
+//! notes, messages between the two state machines, and the results of locks and elections.
 
 use std::net::Ipv4Addr;
 
@@ -255,8 +255,8 @@ pub enum ShellObservation<'a> {
         /// Whether the client repeats each refused call.
         repeats: bool,
     },
-    /// A stated limit, a recovery or a restore may take acknowledged writes away. An oracle that
-    /// follows one history gives its verdict now, and judges no later event.
+    /// A documented exception, a recovery or a restore may take acknowledged writes away. An oracle
+    /// that follows one history gives its verdict now, and judges no later event.
     #[non_exhaustive]
     HistoryParted {
         /// Each earlier event must be right.

@@ -160,7 +160,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             (machine.disk.pace.is_hung(), Trouble::SlowStore),
             (machine.is_lost && machine.paused_until > self.now(), Trouble::Pause),
             (self.lacks_data(node) || machine.read_fault.is_some(), Trouble::MissingData),
-            (machine.host.stray.is_some() && machine.is_up(), Trouble::Stray),
+            (machine.host.impostor.is_some() && machine.is_up(), Trouble::Stray),
             (!self.knows_profiles(node), Trouble::OldRelease),
         ];
         for (_, trouble) in conditions.into_iter().filter(|(holds, _)| *holds) {

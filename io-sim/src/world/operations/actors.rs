@@ -25,7 +25,7 @@ pub(crate) enum Action {
     /// Ends the run with a violation: the oracle's name, and the text.
     Object(&'static str, String),
     /// Ends the run, because a member's backup machine spins in that way.
-    Spin(usize, String),
+    BusyLoop(usize, String),
     Tell(Observation),
     TellShell(ShellObservation<'static>),
     TellBucket(BucketObservation),
@@ -41,7 +41,7 @@ pub(crate) enum Action {
 }
 
 /// The machines at the moment at which an actor acts.
-pub(crate) struct Site<'a, F: Factory> {
+pub(crate) struct ActorContext<'a, F: Factory> {
     pub(crate) now: u64,
     pub(crate) has_faults: bool,
     pub(crate) leader: Option<usize>,
@@ -51,7 +51,7 @@ pub(crate) struct Site<'a, F: Factory> {
 /// The site of a world. A method would borrow the actors, too.
 macro_rules! site {
     ($world:ident) => {
-        Site {
+        ActorContext {
             now: $world.now(),
             has_faults: $world.phase == Phase::Faults,
             leader: $world.leader(),
@@ -67,14 +67,14 @@ impl<F: Factory, O: Observer> World<F, O> {
                 Action::Schedule(at, class, event) => self.queue.push(at, class, event),
                 Action::Count(word) => self.count_fired(word),
                 Action::Object(oracle, what) => self.object(Verdict::Correctness, oracle, what),
-                Action::Spin(node, how) => self.object_to_spin(node, "backup", &how),
+                Action::BusyLoop(node, how) => self.report_busy_loop(node, "backup", &how),
                 Action::Tell(seen) => self.tell(&seen),
                 Action::TellShell(seen) => self.tell_shell(&seen),
                 Action::TellBucket(_) if self.violation.is_some() => {}
                 Action::TellBucket(seen) => {
                     let Some(observer) = &mut self.observer else { continue };
                     if let Err(violation) = observer.observe_bucket(Time(self.queue.now()), &seen) {
-                        self.object_unless_excused(violation);
+                        self.report_unless_excused(violation);
                     }
                 }
                 Action::ToReplica(node, input) => self.give_replica(node, input),
@@ -114,11 +114,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         let rest = self.clients.rng[client].between(100, 1_500) * MILLISECOND;
         self.queue.push(self.now() + rest, Class::Client, Event::Wake(client));
         self.start_newcomers();
-        self.dial_around();
+        self.announce_removals();
         if self.clients.operator.is_waiting {
             return;
         }
-        let Some(view) = self.ask_around() else { return };
+        let Some(view) = self.random_reachable_view() else { return };
         let all = (0..self.nodes.len()).map(|node| 1 << node);
         let dispensable = all.filter(|set| self.quorum_survives(*set)).sum();
         let clients = &mut self.clients;

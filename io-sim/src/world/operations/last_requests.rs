@@ -14,7 +14,7 @@ use crate::world::observe::{Observer, Operation, Outcome};
 
 /// What an operator wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wanted {
+enum RequestKind {
     /// Another peer URL for the leader.
     Update,
     /// A physical compaction to this revision.
@@ -24,7 +24,7 @@ enum Wanted {
 /// A request, until it is answered.
 #[derive(Debug)]
 pub(crate) struct LastRequest {
-    wanted: Wanted,
+    wanted: RequestKind,
     is_under_way: bool,
     is_answered: bool,
 }
@@ -39,7 +39,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         if self.last_requests.is_empty() {
             let view = self.nodes[leader].view.as_ref();
             let newest = view.map_or(0, |view| view.kv().revision().get());
-            let all = [Wanted::Update, Wanted::Compact(newest - 1), Wanted::Compact(newest)];
+            let all = [
+                RequestKind::Update,
+                RequestKind::Compact(newest - 1),
+                RequestKind::Compact(newest),
+            ];
             let new = |wanted| LastRequest { wanted, is_under_way: false, is_answered: false };
             self.last_requests.extend(all.map(new));
             self.compaction_grace.awaited = None;
@@ -52,10 +56,10 @@ impl<F: Factory, O: Observer> World<F, O> {
             let wanted = last.wanted;
             let call = self.next_call();
             let request = match wanted {
-                Wanted::Compact(revision) => {
+                RequestKind::Compact(revision) => {
                     Request::Compact(pb::CompactionRequest { revision, physical: true })
                 }
-                Wanted::Update => self.update_of(leader, call),
+                RequestKind::Update => self.update_of(leader, call),
             };
             let client = self.clients.operator_number();
             self.call(client, leader, CallPurpose::Last(number), Operation::Request(request));

@@ -145,7 +145,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// A member that lists a limit or a quota, and the change that removes it.
     fn next_removal(&self) -> Option<(usize, Change)> {
-        self.leader().into_iter().chain(self.inside()).find_map(|node| {
+        self.leader().into_iter().chain(self.surviving_members()).find_map(|node| {
             let facts = self.facts_with_limits(node)?;
             facts.check_call(Call::Other).ok()?;
             let quota = facts.limits().quota_bytes().map(|_| Change::QuotaBytes(0));
@@ -158,7 +158,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn check_limits_agree(&self) -> Result<(), String> {
         let leader = self.leader().and_then(|node| self.facts_with_limits(node));
         let Some(due) = leader.map(|facts| facts.limits().version()) else { return Ok(()) };
-        for facts in self.inside().filter_map(|node| self.facts_with_limits(node)) {
+        for facts in self.surviving_members().filter_map(|node| self.facts_with_limits(node)) {
             let member = facts.member;
             let own = facts.limits().version();
             if own != due && facts.applied.get() >= due {

@@ -33,9 +33,9 @@ const UNCONFIRMED_MAX: usize = 6;
 /// Number of earlier memberships that some member may still use.
 const FORMER_MAX: usize = 2;
 
-/// A member's past actions, on all of its disks.
+/// What a member has done so far. Unlike its disk, this record outlasts every loss of data.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Past {
+pub(crate) struct MemberHistory {
     /// The newest entry that it has applied.
     pub(crate) applied: LogIndex,
     /// When its process has last ended.
@@ -49,7 +49,7 @@ pub(crate) struct MemberList {
     pub(crate) members: Vec<pb::Member>,
     pub(crate) removed: Vec<MemberId>,
     /// Earlier sets of voters, newest last.
-    before: Vec<BTreeSet<MemberId>>,
+    former_voters: Vec<BTreeSet<MemberId>>,
 }
 
 impl MemberList {
@@ -66,7 +66,7 @@ impl MemberList {
             applied: facts.applied,
             members: facts.members.to_vec(),
             removed: facts.removed.to_vec(),
-            before: Vec::new(),
+            former_voters: Vec::new(),
         }
     }
 
@@ -77,19 +77,19 @@ impl MemberList {
         let members = own.into_iter().map(|own| pb::Member { is_learner: false, ..own }).collect();
         let removed = others.iter().map(|other| MemberId(other.id));
         let removed = removed.chain(facts.removed.iter().copied()).collect();
-        Self { applied, members, removed, before: Vec::new() }
+        Self { applied, members, removed, former_voters: Vec::new() }
     }
 
     /// Replaces this list by a newer one.
     fn renew(&mut self, newer: Self) {
-        let mut before = std::mem::take(&mut self.before);
+        let mut former = std::mem::take(&mut self.former_voters);
         let voters = self.voters();
         *self = newer;
         if voters != self.voters() {
-            before.push(voters);
-            before.drain(..before.len().saturating_sub(FORMER_MAX));
+            former.push(voters);
+            former.drain(..former.len().saturating_sub(FORMER_MAX));
         }
-        self.before = before;
+        self.former_voters = former;
     }
 
     pub(crate) fn contains(&self, id: MemberId) -> bool {
@@ -125,7 +125,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let past = self.past.entry(facts.member).or_default();
         past.applied = past.applied.max(facts.applied);
         if facts.role.leader.is_some() {
-            self.nodes[node].host.ballot.forget_shown();
+            self.nodes[node].host.elections.forget_shown();
         }
         if facts.history.first_entry != 0 {
             self.has_begun = true;
@@ -165,8 +165,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Reports a member's `ConfState` to the observer, if it may have changed.
     pub(crate) fn tell_conf_state(&mut self, node: usize) {
         let Some(index) = self.nodes[node].conf_state_index.take_news() else { return };
-        let Some(machines) = &self.nodes[node].machines else { return };
-        let conf_state = self.factory.conf_state(&machines.replica);
+        let Some(state_machines) = &self.nodes[node].state_machines else { return };
+        let conf_state = self.factory.conf_state(&state_machines.replica);
         let member = self.nodes[node].id();
         self.tell(&Observation::ConfState { member, index, conf_state });
     }
@@ -181,21 +181,23 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(crate) fn quorum_survives(&self, lost: u64) -> bool {
         let unconfirmed = &self.clients.operator.unconfirmed;
         let gone = lost | self.lacking() | self.unsure_of_their_past();
-        let has = |id: &&MemberId| self.machine_of(**id).is_some_and(|at| gone >> at & 1 == 0);
-        let works =
-            |voters: &BTreeSet<MemberId>| 2 * voters.iter().filter(has).count() > voters.len();
+        let can_vote = |id: &&MemberId| self.machine_of(**id).is_some_and(|at| gone >> at & 1 == 0);
+        let has_majority =
+            |voters: &BTreeSet<MemberId>| 2 * voters.iter().filter(can_vote).count() > voters.len();
+        // Any subset of the unconfirmed changes may still be applied.
         let subsets = 0..1_u64 << unconfirmed.len().min(UNCONFIRMED_MAX);
-        let groups = subsets.map(|subset| {
+        let mut memberships = subsets.map(|subset| {
             let mut voters = self.member_list.voters();
             let chosen = unconfirmed.iter().enumerate().filter(|(n, _)| subset >> n & 1 == 1);
             chosen.for_each(|(_, unsure)| unsure.change(&mut voters));
             voters
         });
+        // A member that has not applied the newest change still counts votes by an earlier one.
         let is_settled = self.all_know_members(lost);
         unconfirmed.len() <= UNCONFIRMED_MAX
             && self.altered_in.is_empty()
-            && groups.into_iter().all(|voters| works(&voters))
-            && (is_settled || self.member_list.before.iter().all(works))
+            && memberships.all(|voters| has_majority(&voters))
+            && (is_settled || self.member_list.former_voters.iter().all(has_majority))
     }
 
     /// Machines without data whose log is not known to be their first, as a bit mask. A silent
@@ -203,8 +205,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn unsure_of_their_past(&self) -> u64 {
         let founders = LogIndex(self.plan.shape.nodes);
         let is_unsure = |it: &Node<F>| {
-            !it.host.files.is_first_log && it.disk.log.last() <= founders
-                || self.is_unsure_of_refill(it)
+            let may_have_lost_log = !it.host.files.is_first_log && it.disk.log.last() <= founders;
+            may_have_lost_log || self.is_unsure_of_refill(it)
         };
         self.nodes.iter().enumerate().map(|(at, node)| u64::from(is_unsure(node)) << at).sum()
     }
@@ -239,7 +241,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Members tell a removed member of its removal, and ignore its messages. Returns true if it
     /// was removed, even if it cannot be told.
-    pub(crate) fn turns_away(&mut self, at: usize, from: usize, id: MemberId) -> bool {
+    pub(crate) fn rejects_as_removed(&mut self, at: usize, from: usize, id: MemberId) -> bool {
         let view = self.nodes[at].view.as_ref();
         let is_removed = view.is_some_and(|view| view.facts().removed.contains(&id));
         let now = self.queue.now();
@@ -253,7 +255,7 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// Members keep connections to all in their address book, even when idle. So a removed member
     /// learns of its removal from any of those.
-    pub(crate) fn dial_around(&mut self) {
+    pub(crate) fn announce_removals(&mut self) {
         let count = self.nodes.len();
         for (from, at) in (0..count).flat_map(|from| (0..count).map(move |at| (from, at))) {
             if self.nodes[at].is_up() && self.dials(from, at) {
@@ -264,10 +266,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         for node in 0..count {
             if self.phase != Phase::Faults
                 && self.join.is_none()
-                && self.is_inside(node)
+                && self.is_surviving(node)
                 && self.nodes[node].is_up()
                 && self.member_list.removed.contains(&self.nodes[node].id())
-                && !self.inside().any(|other| self.can_tell_of_removal(other, node))
+                && !self.surviving_members().any(|other| self.can_tell_of_removal(other, node))
             {
                 self.retire(node);
             }
@@ -298,9 +300,12 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// Starts machines whose new member is in the list that some member shows. Gives up a member
     /// that was removed before it could start.
     pub(crate) fn start_newcomers(&mut self) {
-        let Some(view) = self.ask_around().filter(|_| self.join.is_none()) else { return };
+        let Some(view) = self.random_reachable_view().filter(|_| self.join.is_none()) else {
+            return;
+        };
         for node in 0..self.nodes.len() {
-            let is_late = !self.nodes[node].is_up() && self.nodes[node].applied.0 == LogIndex(0);
+            let is_late =
+                !self.nodes[node].is_up() && self.nodes[node].applied.index == LogIndex(0);
             if is_late && view.facts().removed.contains(&self.nodes[node].id()) {
                 self.retire(node);
             }
@@ -321,7 +326,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// The view of a random member that clients can reach; not always the newest.
-    pub(crate) fn ask_around(&mut self) -> Option<View> {
+    pub(crate) fn random_reachable_view(&mut self) -> Option<View> {
         let operator = self.clients.operator_number();
         let now = self.queue.now();
         let reaches = |node: &usize| {

@@ -49,7 +49,7 @@ pub(crate) fn machine_at(url: &str) -> Option<usize> {
 
 /// A requested change.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Wanted {
+pub(crate) enum RequestedChange {
     /// A machine joins.
     Add { id: MemberId, machine: usize, url: String, is_learner: bool },
     /// Promote a learner.
@@ -62,7 +62,7 @@ pub(crate) enum Wanted {
     MoveLeader(MemberId),
 }
 
-impl Wanted {
+impl RequestedChange {
     /// Whether the member list shows the change.
     pub(crate) fn is_done(&self, member_list: &MemberList) -> bool {
         let find = |id: &MemberId| member_list.members.iter().find(|member| member.id == id.get());
@@ -130,7 +130,7 @@ pub(crate) struct Operator {
     /// The IDs of new members follow this one.
     ids_after: u64,
     queued_changes: VecDeque<MemberChange>,
-    wanted_change: Option<Wanted>,
+    wanted_change: Option<RequestedChange>,
     tries: u32,
     pub(crate) is_waiting: bool,
     /// Whether an earlier request for the wanted change may still take effect.
@@ -140,7 +140,7 @@ pub(crate) struct Operator {
     /// Number of IDs and URLs assigned so far.
     given: u64,
     /// Requested changes that are in no member list yet, and may still take effect.
-    pub(crate) unconfirmed: Vec<Wanted>,
+    pub(crate) unconfirmed: Vec<RequestedChange>,
 }
 
 /// Whether the change may still take effect after this outcome.
@@ -183,7 +183,7 @@ impl Operator {
         dispensable: u64,
     ) -> Option<Action> {
         let is_shown = self.wanted_change.as_ref().map(|wanted| match wanted {
-            Wanted::MoveLeader(to) => view.facts().role.leader == Some(*to),
+            RequestedChange::MoveLeader(to) => view.facts().role.leader == Some(*to),
             other => other.is_done(&MemberList::shown(view)),
         });
         if is_shown == Some(false) && self.tries < TRIES_MAX {
@@ -192,7 +192,7 @@ impl Operator {
         self.drop_change();
         let change = self.queued_changes.pop_front()?;
         self.wanted_change = self.resolve(change, view, nodes, newest);
-        let (MemberChange::Replace { .. }, Some(Wanted::Remove(id))) =
+        let (MemberChange::Replace { .. }, Some(RequestedChange::Remove(id))) =
             (change, &self.wanted_change)
         else {
             return None;
@@ -220,11 +220,12 @@ impl Operator {
             None => return None,
             Some(wanted) => {
                 self.tries += 1;
-                if let Wanted::Add { id, .. } = wanted {
+                if let RequestedChange::Add { id, .. } = wanted {
                     self.given += 1;
                     *id = MemberId(self.ids_after + self.given);
                 }
-                let changes_voters = !matches!(wanted, Wanted::MoveLeader(_) | Wanted::Update(..));
+                let changes_voters =
+                    !matches!(wanted, RequestedChange::MoveLeader(_) | RequestedChange::Update(..));
                 self.is_repetition = self.unconfirmed.contains(wanted);
                 if changes_voters && !self.is_repetition {
                     self.unconfirmed.push(wanted.clone());
@@ -241,7 +242,7 @@ impl Operator {
         self.is_waiting = false;
         // A learner's refusal says nothing about earlier requests.
         let is_by_learner = *outcome == Outcome::Refused(Refusal::NotSupportedForLearner);
-        let may_happen = is_unconfirmed(outcome) || is_by_learner && self.is_repetition;
+        let may_happen = is_unconfirmed(outcome) || (is_by_learner && self.is_repetition);
         if !may_happen && let Some(wanted) = &self.wanted_change {
             self.unconfirmed.retain(|other| other != wanted);
         }
@@ -249,15 +250,15 @@ impl Operator {
             self.node = next;
             return None;
         }
-        let word = self.wanted_change.as_ref().map_or("no-member-change", Wanted::word);
+        let word = self.wanted_change.as_ref().map_or("no-member-change", RequestedChange::word);
         self.drop_change();
         Some(Action::Count(word))
     }
 
     /// The machine that runs, or will run, this member.
     pub(crate) fn machine_of<F: Factory>(&self, nodes: &[Node<F>], id: MemberId) -> Option<usize> {
-        let awaits = |unconfirmed: &Wanted| match unconfirmed {
-            Wanted::Add { id: wanted, machine, .. } if *wanted == id => Some(*machine),
+        let awaits = |unconfirmed: &RequestedChange| match unconfirmed {
+            RequestedChange::Add { id: wanted, machine, .. } if *wanted == id => Some(*machine),
             _ => None,
         };
         let living = nodes.iter().position(|node| node.id() == id);
@@ -276,33 +277,34 @@ impl Operator {
         view: &View,
         nodes: &mut [Node<F>],
         newest: &MemberList,
-    ) -> Option<Wanted> {
+    ) -> Option<RequestedChange> {
         let members = &view.facts().members;
         let mut ids = members.iter().map(|member| MemberId(member.id));
         let pick = |place: u64| ids.clone().nth(place as usize % members.len().max(1));
-        let remove = |id: Option<_>| id.filter(|_| members.len() > MEMBERS_MIN).map(Wanted::Remove);
+        let remove =
+            |id: Option<_>| id.filter(|_| members.len() > MEMBERS_MIN).map(RequestedChange::Remove);
         match change {
             MemberChange::Add { learner } => self.resolve_addition(learner == 1, nodes, newest),
             MemberChange::Promote {} => {
                 let learner =
                     members.iter().find(|it| MemberKind::of(it) == MemberKind::Learner)?;
-                Some(Wanted::Promote(MemberId(learner.id)))
+                Some(RequestedChange::Promote(MemberId(learner.id)))
             }
             MemberChange::Remove { place } => remove(pick(place)),
             MemberChange::RemoveLeader {} => remove(view.facts().role.leader),
             MemberChange::RemoveSilent {} => remove(
                 ids.find(|id| self.machine_of(nodes, *id).is_none_or(|at| !nodes[at].is_up())),
             ),
-            MemberChange::Replace { place } => pick(place).map(Wanted::Remove),
+            MemberChange::Replace { place } => pick(place).map(RequestedChange::Remove),
             MemberChange::Update { place } => {
                 self.given += 1;
                 let id = pick(place)?;
                 let url = format!("http://moved-{}:2380", self.given);
                 // The machine is reached at its old URL, too.
                 nodes.iter_mut().find(|node| node.id() == id)?.host.urls.push(url.clone());
-                Some(Wanted::Update(id, url))
+                Some(RequestedChange::Update(id, url))
             }
-            MemberChange::MoveLeader { place } => pick(place).map(Wanted::MoveLeader),
+            MemberChange::MoveLeader { place } => pick(place).map(RequestedChange::MoveLeader),
         }
     }
 
@@ -311,11 +313,13 @@ impl Operator {
         is_learner: bool,
         nodes: &mut [Node<F>],
         newest: &MemberList,
-    ) -> Option<Wanted> {
+    ) -> Option<RequestedChange> {
         let may_come = |url: &String| {
-            let is_it =
-                |wanted: &Wanted| matches!(wanted, Wanted::Add { url: it, .. } if it == url);
-            newest.has_url(url) || self.unconfirmed.iter().any(is_it)
+            let adds_url = |wanted: &RequestedChange| match wanted {
+                RequestedChange::Add { url: added, .. } => added == url,
+                _ => false,
+            };
+            newest.has_url(url) || self.unconfirmed.iter().any(adds_url)
         };
         for node in &mut *nodes {
             node.awaits = node.awaits.take().filter(&may_come);
@@ -327,6 +331,6 @@ impl Operator {
         let former = former.filter(|_| self.given.is_multiple_of(2));
         let url = former.unwrap_or_else(|| url_of(machine, self.given));
         nodes[machine].awaits = Some(url.clone());
-        Some(Wanted::Add { id: MemberId(0), machine, url, is_learner })
+        Some(RequestedChange::Add { id: MemberId(0), machine, url, is_learner })
     }
 }

@@ -1,9 +1,10 @@
-//! The operator mends a cluster that cannot go on by itself, as the manual says.
+//! The operator repairs a cluster that cannot go on by itself, as the manual says. Such a repair, a
+//! recovery or a restore, is called a remedy.
 //!
 //! ```text
 //!   `cluster status` advises it ----------------------------> cluster recover
 //!   the faults are over, and most voters have lost their data -> cluster recover --force
-//!   histories have parted, or that is refused -> stop all, utl recover, empty the other machines
+//!   histories have forked, or that is refused -> stop all, utl recover, empty the other machines
 //! ```
 //!
 //! A remedy ends each excuse. The oracle [`kept`](crate::world::checks::acknowledged_writes) and
@@ -21,19 +22,19 @@ use quorate_core::schema::stored_metadata;
 
 use super::membership::MemberList;
 use crate::world::checks::acknowledged_writes::ORACLE;
-use crate::world::checks::calm::Calm;
-use crate::world::checks::rest::Rest;
+use crate::world::checks::calm::QuietPhase;
+use crate::world::checks::rest::IdleCheck;
 use crate::world::driver::{Phase, World};
 use crate::world::factory::Factory;
-use crate::world::faults::impostors::Stray;
+use crate::world::faults::impostors::Impostor;
 use crate::world::members::lifecycle::RESTART;
 use crate::world::observe::{Observer, Stop, Verdict};
 
 impl<F: Factory, O: Observer> World<F, O> {
-    /// Does what is left to do after a limit has excused one of the world's own objections.
-    pub(crate) fn apply_remedy(&mut self) {
+    /// Recovers the cluster after an exception has excused a violation of the world's own checks.
+    pub(crate) fn repair_cluster(&mut self) {
         self.note(None, || String::from("! the operator mends the cluster"));
-        let has_one_history = self.crossed.is_none() && self.join.is_some();
+        let has_one_history = self.exception.is_none() && self.join.is_some();
         if has_one_history && self.recover_running(Force::OverSilence) {
             return;
         }
@@ -41,8 +42,9 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.stop(node, Stop::Crash, false);
             self.nodes[node].host.end();
         }
-        let has_data = |node: &usize| self.is_inside(*node) && self.nodes[*node].is_member();
+        let has_data = |node: &usize| self.is_surviving(*node) && self.nodes[*node].is_member();
         let mut survivors: Vec<usize> = (0..self.nodes.len()).filter(has_data).collect();
+        // Recovering any but the machine with the most committed entries would lose writes in vain.
         survivors.sort_by_key(|node| Reverse(self.commits.last_held(&self.nodes[*node])));
         let Some(survivor) =
             survivors.into_iter().find(|node| self.recover(*node, Revisions::Raised).is_ok())
@@ -63,7 +65,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(crate) fn recover_running(&mut self, force: Force) -> bool {
         let mut accepted = Vec::new();
         for node in 0..self.nodes.len() {
-            let may_answer = self.is_inside(node) && self.resumes_at(node).is_none();
+            let may_answer = self.is_surviving(node) && self.resumes_at(node).is_none();
             if may_answer && self.nodes[node].serves_clients() {
                 accepted.extend(self.ask_recovery(node, force).map(|revisions| (node, revisions)));
             }
@@ -106,7 +108,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// Returns false if the member at that URL refuses.
+    /// Asks the member at that URL to agree to this recovery. Returns false only if it refuses.
     fn ask_promise(&mut self, node: usize, url: &String) -> bool {
         let config = &self.nodes[node].config;
         let cluster = config.cluster;
@@ -156,8 +158,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         let additions =
             replay.plan_recovery(log.hard_state, revisions, now_ms, member.rng.bits())?;
-        // After a limit, two histories may have entries of equal index and term.
-        let has_one_history = self.crossed.is_none();
+        // After an exception, two histories may have entries of equal index and term.
+        let has_one_history = self.exception.is_none();
         let held =
             if has_one_history { self.commits.last_held(&self.nodes[node]) } else { LogIndex(0) };
         let hard_state = Some(additions.hard_state);
@@ -186,13 +188,13 @@ impl<F: Factory, O: Observer> World<F, O> {
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             if self.nodes[other].is_member() {
                 self.break_clients(other);
-                self.nodes[other].host.stray = Some(Stray::LeftOut);
+                self.nodes[other].host.impostor = Some(Impostor::LeftOut);
             }
         }
         self.commits.cut_after(held);
         self.cluster = self.nodes[node].config.cluster;
         self.member_list = members;
-        self.crossed = None;
+        self.exception = None;
         self.is_excused = false;
         self.needs_remedy = false;
         self.has_risked_quorum = false;
@@ -209,12 +211,12 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn repeat_last_phases(&mut self) {
         self.phase = Phase::Resizing;
         self.healed_at = self.now();
-        self.calm = Calm::default();
+        self.calm = QuietPhase::default();
         self.abandon_calls();
         self.last_requests.clear();
         self.clients.final_writes.clear();
         let has_asked_for_alarm = self.rest.has_asked_for_alarm;
-        self.rest = Rest::default();
+        self.rest = IdleCheck::default();
         self.rest.has_asked_for_alarm = has_asked_for_alarm;
     }
 }

@@ -1,4 +1,4 @@
-//! Draws faults that insist, in a fifth of all seeds.
+//! Draws faults that repeat or last long ("insist"), in a fifth of all seeds.
 //!
 //! ```text
 //!              one member      all together    all in turn     lasting

@@ -130,7 +130,7 @@ mod tests {
     /// and 6 fail only together.
     fn run(seed: u64, on: &[usize]) -> io::Result<Option<Trial>> {
         let acts = |mutant, at| on.contains(&mutant) && seed == at;
-        let fails = acts(5, 3) || on.contains(&2) && on.contains(&6);
+        let fails = acts(5, 3) || (on.contains(&2) && on.contains(&6));
         Ok((!acts(4, 1)).then(|| Trial {
             failure: fails.then(|| ("raft".into(), String::new())),
             seen: u64::from(acts(3, 2)),

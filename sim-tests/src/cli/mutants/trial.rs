@@ -1,5 +1,5 @@
 //! `quorate-sim trial`, in a build with mutants: runs one seed, and hashes what the mutants may
-//! change. Log messages and the messages between a member's own machines are left out.
+//! change. Log messages and the messages between a member's own state machines are left out.
 
 use std::cell::RefCell;
 use std::fmt::{self, Write as _};

@@ -1,4 +1,4 @@
-//! Models and traces number the members 1 to 3. The real machines get IDs of 64 bits.
+//! Models and traces number the members 1 to 3. The real state machines get IDs of 64 bits.
 
 use quorate_core::ids::{ClusterId, MemberId};
 

@@ -357,7 +357,8 @@ impl Member {
             MessageType::MsgAppResp if message.index > 0 => self.persisted().get() >= message.index,
             _ => return Ok(()),
         };
-        require(term.get() > message.term || term.get() == message.term && is_written, || {
+        let is_durable = term.get() > message.term || (term.get() == message.term && is_written);
+        require(is_durable, || {
             format!("member {} sends {} before its log has that", self.id, describe(message))
         })
     }

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::search::{Violation, fingerprint};
 
-/// Deterministic machines with their shell. The default is a process that was never started.
+/// Deterministic state machines with their shell. The default is a process that was never started.
 pub(super) trait Process: Debug + Default {
     type Step: Hash;
     /// The part of a step's result that others see.
@@ -34,13 +34,13 @@ pub(super) trait Process: Debug + Default {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct StateId(u32);
 
-struct Known<P: Process> {
+struct StateRecord<P: Process> {
     origin: Option<(StateId, P::Step)>,
     summary: P::Summary,
 }
 
 pub(super) struct Memo<P: Process> {
-    states: Vec<Known<P>>,
+    states: Vec<StateRecord<P>>,
     by_text: HashMap<u64, StateId>,
     transitions: HashMap<u64, (StateId, P::Effects)>,
     /// The result of the last step that ran: the next one usually continues from it.
@@ -51,7 +51,7 @@ pub(super) struct Memo<P: Process> {
 impl<P: Process> Default for Memo<P> {
     fn default() -> Self {
         let (by_text, transitions, live, text) = Default::default();
-        let states = vec![Known { origin: None, summary: P::Summary::default() }];
+        let states = vec![StateRecord { origin: None, summary: P::Summary::default() }];
         Self { states, by_text, transitions, live, text }
     }
 }
@@ -107,7 +107,7 @@ impl<P: Process> Memo<P> {
             return Ok(*known);
         }
         let id = StateId(u32::try_from(self.states.len()).expect("memory ends before the numbers"));
-        self.states.push(Known { origin: Some(origin), summary: process.check()? });
+        self.states.push(StateRecord { origin: Some(origin), summary: process.check()? });
         self.by_text.extend(text.map(|text| (text, id)));
         Ok(id)
     }

@@ -17,7 +17,7 @@ use quorate_sim_tests::failure::Found;
 use super::say;
 use cluster::{Bounds, Cluster};
 use search::{Counts, Failure, Model};
-use start::Starts;
+use start::StartModel;
 
 #[derive(Debug, Args)]
 pub(super) struct OrdersArgs {
@@ -42,8 +42,8 @@ pub(super) fn search_all(args: &OrdersArgs) -> Found {
     std::thread::scope(|scope| {
         // The two smaller searches run beside the large one.
         let smaller = scope.spawn(|| {
-            let mut starts = Starts::default();
-            (Searched::of(&mut starts, args.deviations), disks::search(args.all_copies))
+            let mut starts = StartModel::default();
+            (SearchResult::of(&mut starts, args.deviations), disks::search(args.all_copies))
         });
         let replicas = search_replicas(args);
         let (starts, disks) = smaller.join().expect("a search catches the panics of its machines");
@@ -58,13 +58,13 @@ pub(super) fn search_all(args: &OrdersArgs) -> Found {
 }
 
 /// The result of the search of a model.
-struct Searched {
+struct SearchResult {
     counts: Counts,
     steps: usize,
     failure: Option<Failure>,
 }
 
-impl Searched {
+impl SearchResult {
     fn of(model: &mut impl Model, deviations: u8) -> Self {
         let (counts, failure) = search::search(model, deviations);
         Self { counts, steps: model.steps(), failure }
@@ -79,12 +79,12 @@ fn search_replicas(args: &OrdersArgs) -> Found {
          deviations: {deviations}, at {place}"
     ));
     let mut cluster = Cluster::new(Bounds { faults, is_one_member: !all_members });
-    let searched = Searched::of(&mut cluster, deviations);
+    let searched = SearchResult::of(&mut cluster, deviations);
     report(searched, "with the change, a snapshot, a crash and a second election")
 }
 
 /// Prints the size and the failure of a search. Some run must be as `covered` says.
-fn report(Searched { counts, steps, failure }: Searched, covered: &str) -> Found {
+fn report(SearchResult { counts, steps, failure }: SearchResult, covered: &str) -> Found {
     let Counts { states, transitions, ends, covering_ends } = counts;
     say(&format!("  {states} states, {transitions} transitions, {steps} steps of real machines"));
     say(&format!("  {ends} final states, {covering_ends} of them {covered}"));

@@ -58,7 +58,7 @@ pub(super) fn fingerprint(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
 
-/// Machines and their surroundings. The search begins with the default state.
+/// State machines and their surroundings. The search begins with the default state.
 pub(super) trait Model {
     type State: Clone + Default + Hash;
     type Action: Copy;
@@ -73,7 +73,7 @@ pub(super) trait Model {
     fn finish(&self, state: &Self::State) -> Result<bool, Violation>;
     /// An action in plain words.
     fn describe(&self, state: &Self::State, action: Self::Action) -> String;
-    /// The number of distinct steps that real machines have taken.
+    /// The number of distinct steps that real state machines have taken.
     fn steps(&self) -> usize;
 }
 
@@ -110,7 +110,7 @@ fn backwards<A>(path: &Path<A>) -> impl Iterator<Item = &Step<A>> {
 }
 
 /// A state, and the first run that reached it.
-struct Visit<M: Model> {
+struct ReachedState<M: Model> {
     state: M::State,
     fingerprint: u64,
     path: Path<M::Action>,
@@ -121,7 +121,7 @@ struct Search<'a, M: Model> {
     counts: Counts,
     seen: HashSet<u64>,
     /// The states of this layer, unless it is the last one.
-    layer: Vec<Visit<M>>,
+    layer: Vec<ReachedState<M>>,
     deviations_left: u8,
     progress: EachMinute,
 }
@@ -154,7 +154,7 @@ impl<M: Model> Search<'_, M> {
     fn follow(&mut self, state: M::State, path: Path<M::Action>) -> Result<(), Failure> {
         let mut open = vec![(state, path)];
         while let Some((state, path)) = open.pop() {
-            let visit = Visit { fingerprint: fingerprint(&state), state, path };
+            let visit = ReachedState { fingerprint: fingerprint(&state), state, path };
             let is_new = self.seen.insert(visit.fingerprint);
             let prompt = || backwards(&visit.path).take_while(|step| !step.is_deviation);
             let is_cycle = !is_new && prompt().any(|step| step.from == visit.fingerprint);
@@ -193,7 +193,7 @@ impl<M: Model> Search<'_, M> {
 
     fn take(
         &mut self,
-        visit: &Visit<M>,
+        visit: &ReachedState<M>,
         action: M::Action,
         is_deviation: bool,
     ) -> Result<(M::State, Path<M::Action>), Failure> {

@@ -37,7 +37,7 @@ const NAME: &str = "admin";
 
 /// The progress of a running member, and the messages that it has heard.
 #[derive(Debug, Default)]
-struct Running {
+struct RunningMember {
     applied: u64,
     committed: u64,
     /// The leader that its state knows.
@@ -59,7 +59,7 @@ pub(super) struct Admin {
     election_timeout: Duration,
     rules: safety::Rules,
     clusters: Clusters,
-    members: BTreeMap<MemberId, Running>,
+    members: BTreeMap<MemberId, RunningMember>,
     calls: BTreeMap<CallId, OpenCall>,
 }
 
@@ -69,7 +69,7 @@ impl Observer for Admin {
             Observation::Committed { entries, .. } => self.clusters.commit(entries),
             Observation::Started { member, stored, .. } => {
                 let applied = stored.index.0;
-                self.members.insert(*member, Running { applied, ..Running::default() });
+                self.members.insert(*member, RunningMember { applied, ..RunningMember::default() });
                 self.widen_calls(*member);
             }
             Observation::Finished { .. } => {
@@ -172,7 +172,7 @@ impl Admin {
         Self { election_timeout, ..Self::default() }
     }
 
-    fn member(&mut self, member: MemberId) -> &mut Running {
+    fn member(&mut self, member: MemberId) -> &mut RunningMember {
         self.members.entry(member).or_default()
     }
 

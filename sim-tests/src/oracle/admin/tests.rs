@@ -28,8 +28,8 @@ fn cluster(active: &[u64]) -> Admin {
     admin.clusters.commit(&[1, 2, 3, 4].map(entry));
     let active: Vec<_> = active.iter().copied().map(MemberId).collect();
     let followers = (Time(0), vec![Followers { in_sync: active.clone(), active }]);
-    let running = Running { applied: 4, committed: 4, followers, ..Running::default() };
-    admin.members.insert(LEADER, Running { leader: Some(LEADER), ..running });
+    let running = RunningMember { applied: 4, committed: 4, followers, ..RunningMember::default() };
+    admin.members.insert(LEADER, RunningMember { leader: Some(LEADER), ..running });
     admin
 }
 

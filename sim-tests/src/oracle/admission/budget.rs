@@ -8,7 +8,7 @@ use quorate_io_sim::world::observe::Outcome;
 use quorate_io_sim::world::shell_observation::Admission;
 use quorate_proto::usage::Limit;
 
-use super::Running;
+use super::RunningMember;
 use super::call::{Call, Kind};
 use super::rate_use::RateUse;
 use crate::history::Logged;
@@ -16,13 +16,13 @@ use crate::model::{Aside, Compaction, Model, Settings};
 
 /// The room that a limit has for a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Room {
+pub(super) enum Headroom {
     None,
     Uncertain,
     Enough,
 }
 
-impl Room {
+impl Headroom {
     pub(super) const fn of(fits_surely: bool, fits_perhaps: bool) -> Self {
         match (fits_surely, fits_perhaps) {
             (true, _) => Self::Enough,
@@ -98,10 +98,10 @@ impl Budget {
         }
     }
 
-    pub(super) fn room_in_rates(&self, now: Time) -> Room {
+    pub(super) fn room_in_rates(&self, now: Time) -> Headroom {
         let calls = self.limit.calls_per_second.map(|most| self.calls.room(now, most));
         let bytes = self.limit.bytes_per_second.map(|most| self.bytes.room(now, most));
-        calls.into_iter().chain(bytes).min().unwrap_or(Room::Enough)
+        calls.into_iter().chain(bytes).min().unwrap_or(Headroom::Enough)
     }
 
     /// The room in the bounds for which no call waits.
@@ -109,25 +109,25 @@ impl Budget {
         &self,
         facts: &Facts,
         call: &Call,
-        member: &Running,
+        member: &RunningMember,
         leases: &Leases,
-    ) -> Room {
+    ) -> Headroom {
         let limit = &self.limit;
         let put_bytes = |call: &Call| call.most_use(limit).put_bytes;
         let stored = limit.stored_bytes.filter(|_| put_bytes(call) > 0).map(|most| {
             let added: u64 = self.pending(member).chain([call]).map(put_bytes).sum();
-            Room::of(facts.stored_bytes(limit.prefix()) + added <= most, call.is_rewrite())
+            Headroom::of(facts.stored_bytes(limit.prefix()) + added <= most, call.is_rewrite())
         });
         let watches = limit.watches.filter(|_| call.is_watch()).map(|most| {
             let open = member.open.values().filter(|it| it.is_watch() && it.matches(limit));
-            Room::of((open.count() as u64) < most, false)
+            Headroom::of((open.count() as u64) < most, false)
         });
         let leases = limit.leases.map(|_| self.room_for_leases(facts, call, member, leases));
-        [stored, watches, leases].into_iter().flatten().min().unwrap_or(Room::Enough)
+        [stored, watches, leases].into_iter().flatten().min().unwrap_or(Headroom::Enough)
     }
 
     /// The calls that it has admitted, and that have not ended.
-    fn pending<'a>(&self, member: &'a Running) -> impl Iterator<Item = &'a Call> {
+    fn pending<'a>(&self, member: &'a RunningMember) -> impl Iterator<Item = &'a Call> {
         member.open.iter().filter(|(number, _)| self.admitted.contains_key(number)).map(|it| it.1)
     }
 
@@ -136,13 +136,13 @@ impl Budget {
         &self,
         facts: &Facts,
         call: &Call,
-        member: &Running,
+        member: &RunningMember,
         leases: &Leases,
-    ) -> Room {
+    ) -> Headroom {
         let named = call.most_use(&self.limit).leases;
         let is_grant = call.kind == Kind::Grant;
         if named.is_empty() && !is_grant {
-            return Room::Enough;
+            return Headroom::Enough;
         }
         let granted = member.granted.iter().filter(|(_, grant)| grant.matches(&self.limit));
         let pending = self.pending(member).flat_map(|it| it.most_use(&self.limit).leases);
@@ -159,6 +159,6 @@ impl Budget {
         }
         let grants = self.pending(member).chain([call]).filter(|it| it.kind == Kind::Grant).count();
         let fits = |ids: &BTreeSet<i64>| (ids.len() + grants) as u64 <= self.limit.leases();
-        Room::of(fits(&possible), !adds_surely || fits(&certain))
+        Headroom::of(fits(&possible), !adds_surely || fits(&certain))
     }
 }

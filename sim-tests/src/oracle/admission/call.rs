@@ -116,7 +116,7 @@ fn steps_of_branch<'a>(
 fn is_deletion(steps: &[Step<'_>]) -> bool {
     let deletes = |step: &Step<'_>| matches!(step.operation, Some(RequestDeleteRange(_)));
     steps.iter().any(deletes)
-        && steps.iter().all(|step| deletes(step) || step.put().is_none() && step.end.is_empty())
+        && steps.iter().all(|step| deletes(step) || (step.put().is_none() && step.end.is_empty()))
 }
 
 impl Call {

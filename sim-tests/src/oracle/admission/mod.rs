@@ -35,7 +35,7 @@ use super::auth::Rights;
 use super::wrong;
 use crate::history::Logged;
 use crate::model::Settings;
-use budget::{Budget, Leases, Room};
+use budget::{Budget, Headroom, Leases};
 use call::{Call, Kind};
 
 /// A call without a deadline can surely wait so long.
@@ -46,13 +46,13 @@ const WAIT_WITHOUT_DEADLINE: Duration = Duration::from_secs(4);
 pub(super) struct Admissions {
     requested: Vec<Limits>,
     versions: BTreeMap<u64, Limits>,
-    members: BTreeMap<MemberId, Running>,
+    members: BTreeMap<MemberId, RunningMember>,
     leases: Option<Leases>,
 }
 
 /// The calls that a member has admitted since its start.
 #[derive(Debug, Default)]
-struct Running {
+struct RunningMember {
     /// One for each limit that may refuse.
     budgets: Vec<Budget>,
     open: BTreeMap<u64, Call>,
@@ -102,7 +102,7 @@ impl Admissions {
                 checked = running.follow_decision(admission, call, leases).map_err(describe);
             }
             ShellObservation::Served { member, clock, number, outcome, .. } => {
-                let Running { budgets, open, .. } = self.members.entry(member).or_default();
+                let RunningMember { budgets, open, .. } = self.members.entry(member).or_default();
                 let Some(call) = open.get(&number) else { return Ok(()) };
                 budgets.iter_mut().for_each(|it| it.settle(clock, number, call, outcome));
             }
@@ -147,7 +147,7 @@ fn check_change(change: &Change, unaware: &[String], is_refused: bool) -> Result
     (is_refused == must_refuse).then_some(()).ok_or_else(what)
 }
 
-impl Running {
+impl RunningMember {
     fn follow_limits(&mut self, facts: &Facts) {
         let limits = facts.limits().list();
         self.budgets.retain(|budget| limits.contains(&budget.limit));
@@ -175,7 +175,7 @@ impl Running {
         let Some(budget) = self.budgets.iter().find(is_it) else {
             return unfair("is not in force for it");
         };
-        if is_refused && budget.room_in_bounds(seen.facts, call, self, leases) != Room::Enough {
+        if is_refused && budget.room_in_bounds(seen.facts, call, self, leases) != Headroom::Enough {
             return Ok(());
         }
         if is_refused && call.kind == Kind::ResumedWatch {
@@ -191,12 +191,12 @@ impl Running {
         if may_be_ahead {
             return Ok(());
         }
-        if budget.room_in_rates(seen.clock) == Room::Enough {
+        if budget.room_in_rates(seen.clock) == Headroom::Enough {
             return unfair("is not reached");
         }
         let wait_max = seen.timeout.map_or(WAIT_WITHOUT_DEADLINE, |timeout| timeout / 2);
         let is_new = !self.waiting.contains_key(&seen.number);
-        if is_refused && is_new && budget.room_in_rates(seen.clock + wait_max) == Room::Enough {
+        if is_refused && is_new && budget.room_in_rates(seen.clock + wait_max) == Headroom::Enough {
             return unfair("would soon have room for it");
         }
         Ok(())
@@ -223,9 +223,10 @@ impl Running {
             return Ok(());
         }
         for budget in self.budgets.iter().filter(|budget| call.matches(&budget.limit)) {
-            let exceeds_rate =
-                call.kind != Kind::ResumedWatch && budget.room_in_rates(seen.clock) == Room::None;
-            if exceeds_rate || budget.room_in_bounds(seen.facts, &call, self, leases) == Room::None
+            let exceeds_rate = call.kind != Kind::ResumedWatch
+                && budget.room_in_rates(seen.clock) == Headroom::None;
+            if exceeds_rate
+                || budget.room_in_bounds(seen.facts, &call, self, leases) == Headroom::None
             {
                 return Err(format!("admits a call beyond limit {}", budget.limit.name));
             }

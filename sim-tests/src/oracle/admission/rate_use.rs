@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::time::Time;
 
-use super::budget::Room;
+use super::budget::Headroom;
 
 const SECOND: i128 = 1_000_000_000;
 /// The time by which a member's rounding may move the end of a rate.
@@ -43,9 +43,9 @@ impl RateUse {
         self.booked.push((now, i128::from(least) - set_aside));
     }
 
-    pub(super) fn room(&self, now: Time, per_second: u64) -> Room {
+    pub(super) fn room(&self, now: Time, per_second: u64) -> Headroom {
         let fits_surely = fits(&self.used, now, per_second, SECOND);
-        Room::of(fits_surely, fits(&self.booked, now, per_second, SECOND + ROUNDING))
+        Headroom::of(fits_surely, fits(&self.booked, now, per_second, SECOND + ROUNDING))
     }
 }
 

@@ -330,7 +330,7 @@ impl Rights {
             && asks_about_leases(request);
         self.since(index).any(|auth| {
             check_at_admission(auth, who, request) == Err(refusal)
-                || may_be_denied && auth.check_root(who).is_err()
+                || (may_be_denied && auth.check_root(who).is_err())
         })
     }
 

@@ -20,11 +20,11 @@ const LAG: Duration = Duration::from_secs(4);
 
 /// What is certain about a token on one member.
 #[derive(Clone, Copy, Debug)]
-struct Life {
-    /// Valid until then.
-    alive_until: Time,
-    /// Invalid from then on.
-    dead_from: Time,
+struct Validity {
+    /// The member must accept the token until then.
+    valid_until: Time,
+    /// The member must refuse the token from then on.
+    invalid_from: Time,
 }
 
 /// The tokens of all members.
@@ -34,7 +34,7 @@ pub(super) struct TokenTimes {
     /// The entries that issued tokens.
     issued: BTreeSet<u64>,
     applied: BTreeMap<MemberId, u64>,
-    lives: BTreeMap<(MemberId, u64), Life>,
+    validities: BTreeMap<(MemberId, u64), Validity>,
 }
 
 impl TokenTimes {
@@ -42,11 +42,11 @@ impl TokenTimes {
         Self { pace, ..Self::default() }
     }
 
-    fn begin(&self, at: Time) -> Life {
+    fn begin(&self, at: Time) -> Validity {
         let ttl = self.pace.token_ttl;
-        Life {
-            alive_until: at + self.pace.shortest(ttl),
-            dead_from: at + self.pace.longest(ttl + ttl / 8) + LAG,
+        Validity {
+            valid_until: at + self.pace.shortest(ttl),
+            invalid_from: at + self.pace.longest(ttl + ttl / 8) + LAG,
         }
     }
 
@@ -58,22 +58,24 @@ impl TokenTimes {
     /// A member applied everything up to an entry.
     pub(super) fn apply(&mut self, at: Time, member: MemberId, index: u64) {
         let before = self.applied.insert(member, index).unwrap_or(0);
-        let life = self.begin(at);
+        let validity = self.begin(at);
         let new = self.issued.range(before + 1..=index.max(before + 1));
-        self.lives.extend(new.map(|issued| ((member, *issued), life)));
+        self.validities.extend(new.map(|issued| ((member, *issued), validity)));
     }
 
     /// A member started or took over a snapshot: it knows no token from before.
     pub(super) fn forget(&mut self, member: MemberId, index: u64) {
         self.applied.insert(member, index);
-        self.lives.retain(|(of, _), _| *of != member);
+        self.validities.retain(|(of, _), _| *of != member);
     }
 
     /// A member's clock may have stood still, and it renewed nothing meanwhile.
     pub(super) fn pause(&mut self, at: Time, member: MemberId) {
-        let dead_from = self.begin(at).dead_from;
-        let lives = self.lives.iter_mut().filter(|((of, _), _)| *of == member);
-        lives.for_each(|(_, life)| *life = Life { alive_until: Time::ZERO, dead_from });
+        let invalid_from = self.begin(at).invalid_from;
+        let validities = self.validities.iter_mut().filter(|((of, _), _)| *of == member);
+        validities.for_each(|(_, validity)| {
+            *validity = Validity { valid_until: Time::ZERO, invalid_from }
+        });
     }
 
     /// Whether a member may call a token valid, or invalid, now. A valid one was used.
@@ -85,14 +87,16 @@ impl TokenTimes {
         is_valid: bool,
     ) -> bool {
         let next = self.begin(at);
-        let Some(life) = self.lives.get_mut(&(member, issued)) else { return true };
+        let Some(validity) = self.validities.get_mut(&(member, issued)) else { return true };
         if !is_valid {
-            return at >= life.alive_until;
+            return at >= validity.valid_until;
         }
-        let is_allowed = at < life.dead_from;
-        life.dead_from = next.dead_from;
-        if at + LAG <= life.alive_until {
-            life.alive_until = next.alive_until;
+        let is_allowed = at < validity.invalid_from;
+        validity.invalid_from = next.invalid_from;
+        // A busy member renews the token up to `LAG` after its use. If the token may expire before
+        // that, the use promises nothing.
+        if at + LAG <= validity.valid_until {
+            validity.valid_until = next.valid_until;
         }
         is_allowed
     }

@@ -42,7 +42,7 @@ pub(super) struct Backup {
 }
 
 /// A timeline, with the spans that remain without its damaged objects.
-struct Loaded {
+struct LoadedTimeline {
     timeline: Timeline,
     contents: Contents,
     catalog: Catalog,
@@ -101,7 +101,7 @@ impl Backup {
 
     fn restore_samples(&self, last: &Objects, applied: u64) -> Result<Vec<Restored>, String> {
         let is_complete =
-            |it: &&Loaded| it.catalog.spans.last().is_some_and(|it| end(it) >= applied);
+            |it: &&LoadedTimeline| it.catalog.spans.last().is_some_and(|it| end(it) >= applied);
         let timelines = load(last)?;
         let complete = timelines.iter().find(is_complete);
         let complete = complete.ok_or(format!("the newest state lacks entry {applied}"))?;
@@ -112,7 +112,7 @@ impl Backup {
         let earlier = self.earlier.iter().map(|objects| (objects, 1));
         for (objects, count) in earlier.chain([(last, FINAL_SAMPLES)]) {
             let timelines = load(objects)?;
-            let spans = |it| Loaded::spans(it).map(move |span| (it, span));
+            let spans = |it| LoadedTimeline::spans(it).map(move |span| (it, span));
             let spans: Vec<_> = timelines.iter().flat_map(spans).collect();
             for _ in (0..count).filter(|_| !spans.is_empty()) {
                 let draw = |purpose| sample(applied, purpose, 0, restored.len() as u64);
@@ -128,7 +128,7 @@ impl Backup {
     }
 }
 
-impl Loaded {
+impl LoadedTimeline {
     fn spans(&self) -> impl Iterator<Item = &Span> {
         self.catalog.spans.iter()
     }
@@ -157,13 +157,13 @@ fn end(span: &Span) -> u64 {
 }
 
 /// Loads each timeline: older releases may not know how the cluster began.
-fn load(objects: &Objects) -> Result<Vec<Loaded>, String> {
+fn load(objects: &Objects) -> Result<Vec<LoadedTimeline>, String> {
     let bucket = objects.reader();
     let load = |(timeline, contents): (Timeline, Contents)| {
         let damage = contents.objects.iter().filter_map(|it| bucket.get_one(&it.name).err());
         let damage: Vec<_> = damage.collect();
         let catalog = Catalog::load_without(&bucket, contents.objects.clone(), &damage)?;
-        Ok(Loaded { timeline, contents, catalog })
+        Ok(LoadedTimeline { timeline, contents, catalog })
     };
     let all = Inventory::load(&bucket).and_then(|it| it.timelines.into_iter().map(load).collect());
     all.map_err(|fault| fault.to_string())
@@ -172,8 +172,9 @@ fn load(objects: &Objects) -> Result<Vec<Loaded>, String> {
 /// Checks that the newest state is that of the recovered member, not that of the history it left.
 fn check_recovered(objects: &Objects, applied: u64, time_ms: u64) -> Result<(), String> {
     let bucket = objects.reader();
-    let newest =
-        |it: &Loaded| it.catalog.route(Target::Newest)?.changes(&bucket, &mut |_, _| {}).ok();
+    let newest = |it: &LoadedTimeline| {
+        it.catalog.route(Target::Newest)?.changes(&bucket, &mut |_, _| {}).ok()
+    };
     let points: Vec<_> = load(objects)?.iter().map(newest).collect();
     if points.iter().flatten().any(|it| (it.position.index, it.time_ms) == (applied, time_ms)) {
         return Ok(());

@@ -16,7 +16,7 @@ use quorate_io_sim::world::bucket::Objects;
 use quorate_io_sim::world::restores::{Restored, restore};
 use quorate_io_sim::world::times::Stretch;
 
-use super::{Loaded, end, load};
+use super::{LoadedTimeline, end, load};
 
 /// The times that are looked up in a run, and those of them whose rows are compared.
 const SAMPLES: u64 = 24;
@@ -89,7 +89,7 @@ pub(super) fn check(
     Ok(restored)
 }
 
-impl Loaded {
+impl LoadedTimeline {
     /// Whether a time long after a heartbeat has only a warning. Objects from before the first
     /// heartbeat cannot be told from those of an earlier release, which must have that.
     fn is_stale(&self, answer: &Answer, time_ms: u64) -> bool {
@@ -123,7 +123,7 @@ impl Loaded {
 
 fn moments(
     objects: &Objects,
-    loaded: &Loaded,
+    loaded: &LoadedTimeline,
     stretches: &[&Stretch],
     time_ms: u64,
     is_harmed: bool,
@@ -184,7 +184,7 @@ fn is_right(answer: &Answer, moments: &[Moment], stretches: &[&Stretch], time_ms
             // A time with two states must be refused anyway. The bucket may have the last changes
             // of a failing leader only from the next one, so it cannot name both.
             let is_unnamed = |it: &Moment, due: &Moment| {
-                it.revision.is_none() || !it.is_healthy && it.revision != due.revision
+                it.revision.is_none() || (!it.is_healthy && it.revision != due.revision)
             };
             due.next().is_none_or(|due| moments.iter().any(|it| is_unnamed(it, due)))
         }

@@ -11,9 +11,9 @@ use quorate_io_sim::world::observe::{Observation, Operation};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest};
 
-use super::Checked;
+use super::CheckResult;
 use super::table::{Effect, RECOVERY_MAX, REPORT_MAX};
-use super::truth::Truth;
+use super::truth::GroundTruth;
 
 #[derive(Debug, Default)]
 pub(super) struct Alarms {
@@ -24,7 +24,12 @@ pub(super) struct Alarms {
 }
 
 impl Alarms {
-    pub(super) fn observe(&mut self, truth: &Truth, now: Time, seen: &Observation) -> Checked {
+    pub(super) fn observe(
+        &mut self,
+        truth: &GroundTruth,
+        now: Time,
+        seen: &Observation,
+    ) -> CheckResult {
         let is_raising = |alarm: &AlarmRequest| alarm.action() == AlarmAction::Activate;
         match seen {
             Observation::Called {
@@ -49,7 +54,12 @@ impl Alarms {
     }
 }
 
-fn check_alarm(truth: &Truth, now: Time, proposer: MemberId, alarm: &AlarmRequest) -> Checked {
+fn check_alarm(
+    truth: &GroundTruth,
+    now: Time,
+    proposer: MemberId,
+    alarm: &AlarmRequest,
+) -> CheckResult {
     let subject = MemberId(alarm.member_id);
     let kind = alarm.alarm();
     // A proposal waits for a leader until it times out.
@@ -62,14 +72,14 @@ fn check_alarm(truth: &Truth, now: Time, proposer: MemberId, alarm: &AlarmReques
     };
     let hindered = truth.at(proposer, Effect::Delay).max(truth.at(proposer, Effect::NoLeader));
     let may_have_waited = until > Time::ZERO && hindered >= until;
-    if now <= until || may_have_waited && now <= until + waited {
+    if now <= until || (may_have_waited && now <= until + waited) {
         return Ok(());
     }
     Err(format!("member {proposer} raises the alarm {kind:?} for {subject}"))
 }
 
 /// Checks a member's verdict on itself.
-pub(super) fn check_note(truth: &Truth, now: Time, id: MemberId, note: &Note) -> Checked {
+pub(super) fn check_note(truth: &GroundTruth, now: Time, id: MemberId, note: &Note) -> CheckResult {
     match note {
         Note::Fenced { why } if truth.at(id, Effect::Fence) < now => {
             Err(format!("member {id} finds its data corrupt ({why})"))

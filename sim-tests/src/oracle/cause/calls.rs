@@ -12,9 +12,9 @@ use quorate_io_sim::world::observe::{Observation, Operation, Outcome};
 use quorate_io_sim::world::shell_observation::{ShellObservation, Trouble};
 use quorate_proto::etcdserverpb::{self as pb, request_op};
 
-use super::Checked;
+use super::CheckResult;
 use super::table::{Cause, DETOUR_MAX, Effect, RECOVERY_MAX, REPORT_MAX, Reason, reason_for};
-use super::truth::Truth;
+use super::truth::GroundTruth;
 use super::waits::{Elapsed, batch_delay};
 
 /// etcd's estimates of the bytes that a key and a lease need, besides key and value.
@@ -23,7 +23,7 @@ const LEASE_BYTES: u64 = 64;
 
 /// The way that a call takes through a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum CallPath {
     Write,
     PhysicalCompaction,
     Read,
@@ -37,7 +37,7 @@ enum Way {
 struct Call {
     member: MemberId,
     called_at: Time,
-    way: Way,
+    way: CallPath,
     needs_space: bool,
     /// Since when its member's state has had it without answering.
     waits_since: Option<Time>,
@@ -57,15 +57,19 @@ pub(super) struct Calls {
     pending: BTreeMap<MemberId, usize>,
 }
 
-fn way_of(operation: &Operation) -> Way {
-    let Operation::Request(request) = operation else { return Way::Read };
+fn way_of(operation: &Operation) -> CallPath {
+    let Operation::Request(request) = operation else { return CallPath::Read };
     match request {
-        Request::Compact(compaction) if compaction.physical => Way::PhysicalCompaction,
-        Request::LeaseKeepAlive(_) => Way::Renewal,
-        Request::LeaseTimeToLive(_) => Way::LeaseQuery,
-        Request::MemberAdd(_) | Request::MemberRemove(_) | Request::MemberUpdate(_) => Way::Admin,
-        Request::MemberPromote(_) | Request::MoveLeader(_) | Request::Downgrade(_) => Way::Admin,
-        _ => Way::Write,
+        Request::Compact(compaction) if compaction.physical => CallPath::PhysicalCompaction,
+        Request::LeaseKeepAlive(_) => CallPath::Renewal,
+        Request::LeaseTimeToLive(_) => CallPath::LeaseQuery,
+        Request::MemberAdd(_) | Request::MemberRemove(_) | Request::MemberUpdate(_) => {
+            CallPath::Admin
+        }
+        Request::MemberPromote(_) | Request::MoveLeader(_) | Request::Downgrade(_) => {
+            CallPath::Admin
+        }
+        _ => CallPath::Write,
     }
 }
 
@@ -90,7 +94,7 @@ fn bytes_needed(request: &Request) -> u64 {
 }
 
 impl Call {
-    fn new(member: MemberId, called_at: Time, way: Way) -> Self {
+    fn new(member: MemberId, called_at: Time, way: CallPath) -> Self {
         let (needs_space, waits_since, may_be_lost, may_be_skipped, objection) = Default::default();
         Self {
             member,
@@ -105,21 +109,21 @@ impl Call {
     }
 
     /// The time until which the world explains that it waits.
-    fn hindered_until(&self, truth: &Truth) -> Time {
+    fn hindered_until(&self, truth: &GroundTruth) -> Time {
         let effects: &[Effect] = match self.way {
-            Way::Read | Way::LeaseQuery => &[Effect::Delay, Effect::Retry],
-            Way::Renewal => &[Effect::Delay, Effect::Retry, Effect::LateExpiry],
+            CallPath::Read | CallPath::LeaseQuery => &[Effect::Delay, Effect::Retry],
+            CallPath::Renewal => &[Effect::Delay, Effect::Retry, Effect::LateExpiry],
             _ if self.may_be_lost || self.may_be_skipped => return Time::FAR,
-            Way::Admin if truth.anywhere(Effect::Delay) >= self.called_at => return Time::FAR,
-            Way::Admin => &[Effect::Delay, Effect::Retry],
-            Way::PhysicalCompaction => &[Effect::Delay, Effect::Flush, Effect::Backlog],
-            Way::Write => &[Effect::Delay],
+            CallPath::Admin if truth.anywhere(Effect::Delay) >= self.called_at => return Time::FAR,
+            CallPath::Admin => &[Effect::Delay, Effect::Retry],
+            CallPath::PhysicalCompaction => &[Effect::Delay, Effect::Flush, Effect::Backlog],
+            CallPath::Write => &[Effect::Delay],
         };
         truth.serving(self.member, effects)
     }
 
     /// The time until which the world explains this refusal.
-    fn excused_until(&self, truth: &Truth, reason: Reason) -> Time {
+    fn excused_until(&self, truth: &GroundTruth, reason: Reason) -> Time {
         let at_leader = |effect| truth.leader.map_or(Time::FAR, |leader| truth.at(leader, effect));
         let any_member = || {
             let hindered = truth.anywhere(Effect::Delay).max(truth.anywhere(Effect::Backlog));
@@ -136,15 +140,15 @@ impl Call {
                 truth.short_of_space() + truth.timers.longest(REPORT_MAX)
             }
             Effect::Delay => self.hindered_until(truth).max(truth.at(self.member, Effect::Backlog)),
-            Effect::Unhealthy if self.way == Way::Admin => any_member(),
-            Effect::TooManyRequests if matches!(self.way, Way::Admin | Way::Renewal) => {
+            Effect::Unhealthy if self.way == CallPath::Admin => any_member(),
+            Effect::TooManyRequests if matches!(self.way, CallPath::Admin | CallPath::Renewal) => {
                 at_leader(effect).max(truth.leadership.1)
             }
             // The refusal may be that of an earlier leader.
-            Effect::Corrupt if matches!(self.way, Way::LeaseQuery | Way::Renewal) => {
+            Effect::Corrupt if matches!(self.way, CallPath::LeaseQuery | CallPath::Renewal) => {
                 truth.anywhere(effect)
             }
-            Effect::NoLeader if matches!(self.way, Way::LeaseQuery | Way::Renewal) => {
+            Effect::NoLeader if matches!(self.way, CallPath::LeaseQuery | CallPath::Renewal) => {
                 truth.members.keys().map(|id| truth.at(*id, effect)).fold(Time::ZERO, Time::max)
             }
             _ => Time::ZERO,
@@ -152,7 +156,7 @@ impl Call {
         elsewhere.max(truth.at(self.member, effect))
     }
 
-    fn check_refusal(&self, truth: &Truth, token: Token, refusal: Refusal) -> Checked {
+    fn check_refusal(&self, truth: &GroundTruth, token: Token, refusal: Refusal) -> CheckResult {
         let what = || format!("member {} refuses call {}: {refusal:?}", self.member, token.0);
         match reason_for(refusal) {
             None => Err(format!("{}, which has no row in the table", what())),
@@ -167,7 +171,12 @@ impl Calls {
         self.open.values_mut().filter(move |call| call.member == member)
     }
 
-    pub(super) fn observe(&mut self, truth: &Truth, now: Time, seen: &Observation) -> Checked {
+    pub(super) fn observe(
+        &mut self,
+        truth: &GroundTruth,
+        now: Time,
+        seen: &Observation,
+    ) -> CheckResult {
         match seen {
             Observation::Called { call, member, operation, .. } => {
                 self.open.insert(Token(call.0), Call::new(*member, now, way_of(operation)));
@@ -196,7 +205,7 @@ impl Calls {
 
     pub(super) fn follow_shell(
         &mut self,
-        truth: &mut Truth,
+        truth: &mut GroundTruth,
         now: Time,
         seen: &ShellObservation<'_>,
     ) {
@@ -235,18 +244,24 @@ impl Calls {
         }
     }
 
-    fn note_pending(&mut self, truth: &mut Truth, now: Time, id: MemberId, pending: usize) {
+    fn note_pending(&mut self, truth: &mut GroundTruth, now: Time, id: MemberId, pending: usize) {
         self.pending.insert(id, pending);
         let room = truth.config.tight_limits.bound(TightLimit::PendingRequests, usize::MAX);
         // One turn may add as many requests as it answers.
         truth.set(now, id, Cause::Overload, pending >= room / 2);
     }
 
-    fn follow_input(&mut self, truth: &mut Truth, now: Time, id: MemberId, input: &StateInput) {
+    fn follow_input(
+        &mut self,
+        truth: &mut GroundTruth,
+        now: Time,
+        id: MemberId,
+        input: &StateInput,
+    ) {
         match input {
             StateInput::Read { token } => {
                 let Some(call) = self.open.get_mut(token) else { return };
-                call.way = Way::Read;
+                call.way = CallPath::Read;
                 call.waits_since = Some(now);
             }
             StateInput::Request { token, request, .. } => {
@@ -268,7 +283,7 @@ impl Calls {
         }
     }
 
-    pub(super) fn check(&mut self, truth: &Truth, elapsed: Elapsed) -> Checked {
+    pub(super) fn check(&mut self, truth: &GroundTruth, elapsed: Elapsed) -> CheckResult {
         for (token, call) in &mut self.open {
             let Some(since) = call.waits_since else { continue };
             let member = call.member;
@@ -288,7 +303,7 @@ impl Calls {
             if truth.is_tiny(TightLimit::AppendsInFlight) || may_leave_entries {
                 due = due.max(elapsed.idle_since) + batch_delay(truth);
             }
-            if way == Way::PhysicalCompaction && truth.is_tiny(TightLimit::CompactedKeys) {
+            if way == CallPath::PhysicalCompaction && truth.is_tiny(TightLimit::CompactedKeys) {
                 due = due.max(elapsed.idle_since);
             }
             if !elapsed.is_late(truth, member, due) {
@@ -297,7 +312,7 @@ impl Calls {
             let ms = elapsed.ms_since(since);
             let what =
                 format!("call {} ({way:?}) has waited at member {member} for {ms} ms", token.0);
-            if way != Way::Renewal {
+            if way != CallPath::Renewal {
                 return Err(what);
             }
             call.objection.get_or_insert(what);

@@ -9,9 +9,9 @@ use quorate_core::member::{StateInput, StateOutput};
 use quorate_core::time::{Duration, Time};
 use quorate_io_sim::world::shell_observation::ShellObservation;
 
-use super::Checked;
+use super::CheckResult;
 use super::table::Effect;
-use super::truth::Truth;
+use super::truth::GroundTruth;
 use super::waits::Elapsed;
 
 /// An old event may also be a wrong one, which is worse. So the oracle `watch` sees it first.
@@ -34,7 +34,7 @@ pub(super) struct Events {
 }
 
 impl Events {
-    pub(super) fn check(&mut self, truth: &Truth, elapsed: Elapsed) -> Checked {
+    pub(super) fn check(&mut self, truth: &GroundTruth, elapsed: Elapsed) -> CheckResult {
         for (id, hub) in self.hubs.iter_mut().filter(|_| elapsed.idle_since < elapsed.now) {
             if truth.at(*id, Effect::LateEvents) < elapsed.idle_since {
                 hub.settled = (hub.revision, elapsed.idle_since);

@@ -13,9 +13,9 @@ use quorate_io_sim::world::observe::{Observation, Sent};
 use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::raftpb::MessageType::{MsgAppResp, MsgHeartbeatResp};
 
-use super::Checked;
+use super::CheckResult;
 use super::table::{Effect, REST_MIN, Span};
-use super::truth::Truth;
+use super::truth::GroundTruth;
 
 /// A follower's answers to its leader in the present term.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,10 +50,10 @@ impl Handovers {
 
     pub(super) fn check(
         &mut self,
-        truth: &Truth,
+        truth: &GroundTruth,
         now: Time,
         seen: &ShellObservation<'_>,
-    ) -> Checked {
+    ) -> CheckResult {
         match *seen {
             ShellObservation::Took(message) if message.term == truth.term_of(message.to) => {
                 self.follow_message(now, message);
@@ -77,7 +77,8 @@ impl Handovers {
         let followers = &mut self.0.entry(to).or_default().followers;
         let follower = followers.entry(from).or_default();
         follower.heard_at = now;
-        if kind != MsgAppResp || !reject && Some(index) <= follower.acknowledged {
+        let is_repeated_ack = !reject && Some(index) <= follower.acknowledged;
+        if kind != MsgAppResp || is_repeated_ack {
             return;
         }
         follower.acknowledged = (!reject).then_some(index);
@@ -89,7 +90,7 @@ impl Handovers {
         }
     }
 
-    fn check_rest(&mut self, truth: &Truth, now: Time, id: MemberId) -> Checked {
+    fn check_rest(&mut self, truth: &GroundTruth, now: Time, id: MemberId) -> CheckResult {
         let before = self.0.entry(id).or_default().lagged_at.replace(now);
         let Some(rest) = before.map(|then| now.since(then)) else { return Ok(()) };
         if rest >= truth.timers.shortest(REST_MIN) {
@@ -98,7 +99,13 @@ impl Handovers {
         Err(format!("member {id} hands over for its disk again after {} ms", rest.as_millis()))
     }
 
-    fn check_successor(&self, truth: &Truth, now: Time, id: MemberId, to: MemberId) -> Checked {
+    fn check_successor(
+        &self,
+        truth: &GroundTruth,
+        now: Time,
+        id: MemberId,
+        to: MemberId,
+    ) -> CheckResult {
         let (Some(leader), Some(member)) = (self.0.get(&id), truth.members.get(&id)) else {
             return Ok(());
         };

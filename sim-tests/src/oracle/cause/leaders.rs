@@ -18,10 +18,10 @@ use quorate_io_sim::world::observe::{Observation, Sent};
 use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType, MessageType};
 
-use super::Checked;
+use super::CheckResult;
 use super::excuses::Place;
 use super::table::{Cause, ELECTION_MAX, Effect, PROBATION_MIN, Span};
-use super::truth::{Member, Truth, follow_since};
+use super::truth::{GroundTruth, Member, follow_since};
 use super::waits::Elapsed;
 
 /// The part of an election timeout by which a leader's disk may be later than a majority's.
@@ -59,7 +59,7 @@ pub(super) struct Leaders {
 }
 
 impl Leaders {
-    pub(super) fn new(truth: &Truth) -> Self {
+    pub(super) fn new(truth: &GroundTruth) -> Self {
         let heartbeat = truth.config.heartbeat_interval;
         let election = truth.config.election_timeout;
         let tolerance = match truth.config.has_fast_failover {
@@ -75,7 +75,12 @@ impl Leaders {
         self.voters.entry(id).or_default()
     }
 
-    pub(super) fn observe(&mut self, truth: &mut Truth, now: Time, seen: &Observation) -> Checked {
+    pub(super) fn observe(
+        &mut self,
+        truth: &mut GroundTruth,
+        now: Time,
+        seen: &Observation,
+    ) -> CheckResult {
         match seen {
             Observation::Sent(sent) => return self.check_message(truth, now, sent),
             Observation::Role { member, role } => {
@@ -109,7 +114,7 @@ impl Leaders {
 
     pub(super) fn follow_shell(
         &mut self,
-        truth: &mut Truth,
+        truth: &mut GroundTruth,
         now: Time,
         seen: &ShellObservation<'_>,
     ) {
@@ -147,7 +152,7 @@ impl Leaders {
     }
 
     /// Notes a message by which a leader and a follower know of each other.
-    fn follow_message(&mut self, truth: &mut Truth, now: Time, message: Sent) {
+    fn follow_message(&mut self, truth: &mut GroundTruth, now: Time, message: Sent) {
         use MessageType::{MsgApp, MsgAppResp, MsgHeartbeat, MsgHeartbeatResp};
         let is_sign = match truth.members.get(&message.to).is_some_and(|it| it.role.is_leader) {
             true => matches!(message.kind, MsgApp | MsgAppResp | MsgHeartbeat | MsgHeartbeatResp),
@@ -180,7 +185,7 @@ impl Leaders {
 
     /// Notes if the leader's disk lacks an entry for long that a quorum of the others has. A stall
     /// of all disks is no reason for another leader.
-    fn compare_logs(&mut self, truth: &mut Truth, now: Time, id: MemberId) {
+    fn compare_logs(&mut self, truth: &mut GroundTruth, now: Time, id: MemberId) {
         let Some((_, leader)) = truth.leading().filter(|(leader, _)| *leader == id) else { return };
         let voter = self.voter(id);
         let is_behind = voter.unsynced.front().is_some_and(|(_, index)| {
@@ -195,7 +200,7 @@ impl Leaders {
     }
 
     /// Whether a member has recently not heard a peer, and the world explains that.
-    fn misses(&mut self, truth: &Truth, now: Time, id: MemberId, peer: MemberId) -> bool {
+    fn misses(&mut self, truth: &GroundTruth, now: Time, id: MemberId, peer: MemberId) -> bool {
         if truth.members.get(&peer).is_some_and(|peer| peer.awaits_snapshot_since.is_some()) {
             return true;
         }
@@ -206,7 +211,7 @@ impl Leaders {
         now <= until + recently && until <= truth.between(id, peer, Effect::Silence) + recently
     }
 
-    fn check_message(&mut self, truth: &mut Truth, now: Time, sent: &Sent) -> Checked {
+    fn check_message(&mut self, truth: &mut GroundTruth, now: Time, sent: &Sent) -> CheckResult {
         let (Some(leader), id) = (truth.leader, sent.from) else { return Ok(()) };
         match sent.kind {
             MessageType::MsgTimeoutNow if id == leader => self.check_handover(truth, now, sent),
@@ -219,7 +224,7 @@ impl Leaders {
         }
     }
 
-    fn check_candidacy(&mut self, truth: &mut Truth, now: Time, id: MemberId) -> Checked {
+    fn check_candidacy(&mut self, truth: &mut GroundTruth, now: Time, id: MemberId) -> CheckResult {
         let Some((leader, Member { voters, role, .. })) = truth.leading() else { return Ok(()) };
         let is_follower =
             self.voter(id).followed.term == role.term && truth.term_of(id) == role.term;
@@ -233,7 +238,7 @@ impl Leaders {
             || is_removed
             || !voters.contains(&id)
             || now <= truth.at(id, Effect::Candidacy).max(on_link)
-            || id != leader && self.misses(truth, now, id, leader);
+            || (id != leader && self.misses(truth, now, id, leader));
         if !is_excused && now <= truth.excuses.until(Place::link(id, leader), Effect::NextTurn) {
             return Ok(());
         }
@@ -245,7 +250,7 @@ impl Leaders {
         Ok(())
     }
 
-    fn check_handover(&mut self, truth: &mut Truth, now: Time, sent: &Sent) -> Checked {
+    fn check_handover(&mut self, truth: &mut GroundTruth, now: Time, sent: &Sent) -> CheckResult {
         let Sent { from, to, .. } = *sent;
         self.compare_logs(truth, now, from);
         // The leader cannot know that its successor has just stopped.
@@ -261,7 +266,7 @@ impl Leaders {
         Ok(())
     }
 
-    fn check_step_down(&mut self, truth: &mut Truth, now: Time, id: MemberId) -> Checked {
+    fn check_step_down(&mut self, truth: &mut GroundTruth, now: Time, id: MemberId) -> CheckResult {
         self.compare_logs(truth, now, id);
         let voters = truth.leading().map_or(&[][..], |(_, leader)| &leader.voters);
         let heard =
@@ -275,7 +280,7 @@ impl Leaders {
 }
 
 /// Whether the leader may give way to this member's priority; `None` if that does not run.
-fn is_preferred(truth: &Truth, now: Time, id: MemberId) -> Option<bool> {
+fn is_preferred(truth: &GroundTruth, now: Time, id: MemberId) -> Option<bool> {
     let is_higher = truth.members.get(&id)?.priority > truth.leading()?.1.priority;
     Some(is_higher && now.since(truth.leadership.1) >= truth.timers.shortest(PROBATION_MIN))
 }
@@ -299,7 +304,7 @@ fn asked_to_go(input: &StateInput) -> Option<MemberId> {
 }
 
 /// Checks that voters which work and reach each other have a leader, if they are a majority.
-pub(super) fn check_elected(truth: &Truth, elapsed: Elapsed) -> Checked {
+pub(super) fn check_elected(truth: &GroundTruth, elapsed: Elapsed) -> CheckResult {
     let begun = elapsed.now - truth.timers.longest(ELECTION_MAX);
     if truth.leader.is_some() || truth.leadership.1 >= begun {
         return Ok(());

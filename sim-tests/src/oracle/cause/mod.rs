@@ -5,6 +5,9 @@
 //!   members --refusals, waits, elections, handovers, alarms, lag-------------^
 //! ```
 //!
+//! A bad outcome is no wrong answer, but a refusal, a delay, an election or an alarm. A cause is a
+//! fault, or anything else that may explain one.
+//!
 //! Invariants:
 //! - only [`table`] says what a cause excuses, and for how long;
 //! - a member's own conduct is a cause only if it has needed a cause itself.
@@ -28,11 +31,11 @@ use quorate_io_sim::world::observe::{Observation, Observer, Verdict, Violation};
 use quorate_io_sim::world::shell_observation::ShellObservation;
 
 use super::liveness::Pace;
-use truth::Truth;
+use truth::GroundTruth;
 use waits::Elapsed;
 
 /// An error describes an outcome without a cause.
-type Checked = Result<(), String>;
+type CheckResult = Result<(), String>;
 
 /// The oracle `cause`.
 #[derive(Debug, Default)]
@@ -45,7 +48,7 @@ pub(super) struct Causes {
 
 #[derive(Debug, Default)]
 struct Checks {
-    truth: Truth,
+    truth: GroundTruth,
     calls: calls::Calls,
     leaders: leaders::Leaders,
     alarms: alarms::Alarms,
@@ -62,7 +65,7 @@ impl Causes {
 }
 
 impl Checks {
-    fn check(&mut self, now: Time, seen: &Observation) -> Checked {
+    fn check(&mut self, now: Time, seen: &Observation) -> CheckResult {
         self.remedies.follow(now, seen);
         self.handovers.follow(seen);
         self.calls.observe(&self.truth, now, seen)?;
@@ -70,7 +73,7 @@ impl Checks {
         self.alarms.observe(&self.truth, now, seen)
     }
 
-    fn check_shell(&mut self, now: Time, seen: &ShellObservation<'_>) -> Checked {
+    fn check_shell(&mut self, now: Time, seen: &ShellObservation<'_>) -> CheckResult {
         let truth = &mut self.truth;
         self.calls.follow_shell(truth, now, seen);
         self.leaders.follow_shell(truth, now, seen);
@@ -93,7 +96,7 @@ impl Checks {
         }
     }
 
-    fn verdict(&self, now: Time, checked: Checked) -> Result<(), Violation> {
+    fn verdict(&self, now: Time, checked: CheckResult) -> Result<(), Violation> {
         let Err(outcome) = checked else { return Ok(()) };
         let matters = |id| {
             self.truth.leadership.0.leader == Some(id) || outcome.contains(&format!("member {id} "))
@@ -116,7 +119,7 @@ impl Observer for Causes {
         match *seen {
             ShellObservation::Configured(config) => self.config = config.clone(),
             ShellObservation::Timed(timing) => {
-                let truth = Truth::new(self.config.clone(), timing, self.pace);
+                let truth = GroundTruth::new(self.config.clone(), timing, self.pace);
                 let leaders = leaders::Leaders::new(&truth);
                 self.checks = Some(Box::new(Checks { truth, leaders, ..Checks::default() }));
             }

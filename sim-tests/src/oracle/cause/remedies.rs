@@ -16,9 +16,9 @@ use quorate_io_sim::world::observe::{Observation, Sent};
 use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::raftpb::MessageType::{MsgApp, MsgHeartbeat, MsgPreVote, MsgSnap};
 
-use super::Checked;
+use super::CheckResult;
 use super::table::{AGREEMENT_MAX, Effect, HUNG_LEADER_MAX, Span};
-use super::truth::Truth;
+use super::truth::GroundTruth;
 
 #[derive(Debug, Default)]
 struct Member {
@@ -58,7 +58,12 @@ impl Remedies {
         }
     }
 
-    pub(super) fn follow_shell(&mut self, truth: &Truth, now: Time, seen: &ShellObservation<'_>) {
+    pub(super) fn follow_shell(
+        &mut self,
+        truth: &GroundTruth,
+        now: Time,
+        seen: &ShellObservation<'_>,
+    ) {
         let ShellObservation::Took(Sent { from, to, kind, .. }) = *seen else { return };
         let member = self.members.entry(to).or_default();
         let is_leaders = matches!(kind, MsgApp | MsgHeartbeat | MsgSnap)
@@ -72,7 +77,7 @@ impl Remedies {
         }
     }
 
-    pub(super) fn check(&mut self, truth: &Truth, now: Time) -> Checked {
+    pub(super) fn check(&mut self, truth: &GroundTruth, now: Time) -> CheckResult {
         if let Some((leader, since)) = self.overdue_election(truth, now) {
             let ms = now.since(since).as_millis();
             return Err(format!("member {leader} is silent for {ms} ms, but nobody stands"));
@@ -81,7 +86,7 @@ impl Remedies {
     }
 
     /// Returns a leader that all other voters should have given up, and the start of its silence.
-    fn overdue_election(&self, truth: &Truth, now: Time) -> Option<(MemberId, Time)> {
+    fn overdue_election(&self, truth: &GroundTruth, now: Time) -> Option<(MemberId, Time)> {
         let role = truth.leadership.0;
         let leader = role.leader.filter(|_| truth.config.has_fast_failover)?;
         let voters = &truth.members.values().find(|it| it.role.leader == Some(leader))?.voters;
@@ -119,7 +124,7 @@ impl Remedies {
         others().all(is_sound).then_some((leader, last))
     }
 
-    fn check_disk(&mut self, truth: &Truth, now: Time) -> Checked {
+    fn check_disk(&mut self, truth: &GroundTruth, now: Time) -> CheckResult {
         let owed = truth.leading().and_then(|(id, leader)| {
             let (_, index) = *self.members.get(&id)?.unsynced.front()?;
             (index <= leader.committed).then_some((id, index))

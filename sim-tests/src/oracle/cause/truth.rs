@@ -54,7 +54,7 @@ pub(super) struct Member {
 
 /// All that the oracle knows of the world.
 #[derive(Debug, Default)]
-pub(super) struct Truth {
+pub(super) struct GroundTruth {
     pub(super) config: Config,
     pub(super) timing: Timing,
     pub(super) timers: Timers,
@@ -69,7 +69,7 @@ pub(super) struct Truth {
     pub(super) has_had_full_disk: bool,
 }
 
-impl Truth {
+impl GroundTruth {
     pub(super) fn new(config: Config, timing: Timing, pace: Pace) -> Self {
         use TightLimit::{AppendBytes, AppendsInFlight, ApplyBytes, ApplyGap};
         let lead_time = 2 * timing.message_max + SYNCS_MAX;

@@ -7,9 +7,9 @@ use quorate_core::ids::{LogIndex, MemberId};
 use quorate_core::tight_limits::TightLimit;
 use quorate_core::time::{Duration, Time};
 
-use super::Checked;
+use super::CheckResult;
 use super::table::{Effect, RECOVERY_MAX, REPAIR_MAX, REPLACEMENT_MAX, REPORT_MAX, SNAPSHOT_MAX};
-use super::truth::{Member, Truth};
+use super::truth::{GroundTruth, Member};
 
 /// Calls' worth of messages and syncs that may be ahead of any work.
 const QUEUED_CALLS_MAX: u32 = 4;
@@ -25,7 +25,7 @@ pub(super) struct Elapsed {
 impl Elapsed {
     /// Whether work at this member is late, if nothing has hindered it since `due`. Its messages
     /// and syncs follow each other without a gap, so an idle world shows that it waits for a timer.
-    pub(super) fn is_late(self, truth: &Truth, member: MemberId, due: Time) -> bool {
+    pub(super) fn is_late(self, truth: &GroundTruth, member: MemberId, due: Time) -> bool {
         if self.idle_since < self.now {
             return due < self.now;
         }
@@ -53,7 +53,7 @@ pub(super) struct Waits {
 }
 
 impl Waits {
-    pub(super) fn check(&mut self, truth: &Truth, elapsed: Elapsed) -> Checked {
+    pub(super) fn check(&mut self, truth: &GroundTruth, elapsed: Elapsed) -> CheckResult {
         let Some((_, leader)) = truth.leading() else { return Ok(()) };
         for id in leader.list.iter().map(|member| MemberId(member.id)) {
             let member = truth.members.get(&id);
@@ -79,7 +79,7 @@ impl Waits {
     }
 }
 
-fn check_lag(truth: &Truth, elapsed: Elapsed, id: MemberId, lag: Lag) -> Checked {
+fn check_lag(truth: &GroundTruth, elapsed: Elapsed, id: MemberId, lag: Lag) -> CheckResult {
     let (index, since) = lag.owed;
     let mut due = since.max(truth.following(id, Effect::Delay));
     if truth.at(id, Effect::Batch) >= since {
@@ -95,14 +95,19 @@ fn check_lag(truth: &Truth, elapsed: Elapsed, id: MemberId, lag: Lag) -> Checked
     Err(format!("member {id} lacks entry {index}, which was committed {ms} ms ago"))
 }
 
-pub(super) fn batch_delay(truth: &Truth) -> Duration {
+pub(super) fn batch_delay(truth: &GroundTruth) -> Duration {
     match truth.config.append_delay {
         Duration::ZERO => Duration::ZERO,
         delay => truth.timers.pace.longest(delay) + truth.timers.lead_time,
     }
 }
 
-fn check_recovery(truth: &Truth, elapsed: Elapsed, id: MemberId, member: &Member) -> Checked {
+fn check_recovery(
+    truth: &GroundTruth,
+    elapsed: Elapsed,
+    id: MemberId,
+    member: &Member,
+) -> CheckResult {
     if let Some(since) = member.unfit_since {
         let hindered = truth.serving(id, &[Effect::Delay, Effect::Backlog]);
         if elapsed.now > since.max(hindered) + truth.timers.longest(RECOVERY_MAX) {
@@ -136,7 +141,12 @@ fn check_recovery(truth: &Truth, elapsed: Elapsed, id: MemberId, member: &Member
 }
 
 /// With `--join`, no cause excuses the lag of a voter for long while a sound spare waits.
-fn check_vote(truth: &Truth, elapsed: Elapsed, id: MemberId, stuck_since: Time) -> Checked {
+fn check_vote(
+    truth: &GroundTruth,
+    elapsed: Elapsed,
+    id: MemberId,
+    stuck_since: Time,
+) -> CheckResult {
     let Some(((leader_id, leader), replace_after)) =
         truth.leading().zip(truth.timing.replace_after)
     else {
@@ -162,7 +172,7 @@ fn check_vote(truth: &Truth, elapsed: Elapsed, id: MemberId, stuck_since: Time) 
     Err(format!("member {id} has applied nothing for {ms} ms, and keeps its vote beside a spare"))
 }
 
-fn check_disk_alarm(truth: &Truth, elapsed: Elapsed, leader: &Member) -> Checked {
+fn check_disk_alarm(truth: &GroundTruth, elapsed: Elapsed, leader: &Member) -> CheckResult {
     let Some(since) = leader.disk_alarm_since else { return Ok(()) };
     if elapsed.now <= since.max(truth.short_of_space()) + truth.timers.longest(REPORT_MAX) {
         return Ok(());

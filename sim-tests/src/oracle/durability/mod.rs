@@ -119,12 +119,14 @@ impl Durability {
             ));
         }
         let has = found.hard_state;
-        if has.term < had.term || has.term == had.term && had.vote != 0 && has.vote != had.vote {
+        let has_lost_vote = has.term == had.term && had.vote != 0 && has.vote != had.vote;
+        if has.term < had.term || has_lost_vote {
             let had = describe(*had);
             let has = describe(has);
             return Err(format!("member {member} had {had} on disk, found {has}"));
         }
         let end = found.entries.last().map_or(found.metadata.index.0, |entry| entry.index.0);
+        // A log may be shorter than before if the crash came while it was being overwritten.
         let is_overwritten = match found.entries.last() {
             Some(entry) => kept.is_writing(entry),
             None => kept.is_writing_conflicting(&found.metadata),
@@ -169,8 +171,9 @@ impl Durability {
         Ok(())
     }
 
-    /// Other members rely on the data of a disk that was replaced.
-    fn check_forgetful(&mut self, sent: Sent) -> Result<(), String> {
+    /// Checks a message of a member whose disk was replaced. The others still rely on the entries
+    /// and the term that the lost disk had.
+    fn check_sent_after_disk_loss(&mut self, sent: Sent) -> Result<(), String> {
         let log = self.logs.of(sent.from);
         let forgotten = log.forgotten.as_ref().filter(|_| !self.copies.contains(&sent.from));
         let Some(disk) = forgotten else { return Ok(()) };
@@ -198,7 +201,7 @@ impl Durability {
     }
 
     fn check_sent(&mut self, sent: Sent) -> Result<(), String> {
-        self.check_forgetful(sent)?;
+        self.check_sent_after_disk_loss(sent)?;
         let committed = self.committed;
         let log = self.logs.of(sent.from);
         let Sent { from, to, term, index, .. } = sent;
@@ -215,7 +218,7 @@ impl Durability {
         };
         match sent.kind {
             MessageType::MsgVoteResp
-                if state.term < term || state.term == term && state.vote != to.0 =>
+                if state.term < term || (state.term == term && state.vote != to.0) =>
             {
                 Err(format!("member {from} votes for {to} in term {term}, but its disk has {kept}"))
             }
@@ -225,9 +228,9 @@ impl Durability {
             // Allowed if a later leader's entries, which cut the log, were written together with
             // these.
             MessageType::MsgAppResp if term < state.term && index.0 <= log.reached(term) => Ok(()),
-            // Allowed if a later leader's entries cut the log before these were written at all. It
-            // was elected without this member. So among those that elected it is somebody whose
-            // acknowledgement the older leader lacks: it cannot commit these entries.
+            // Allowed if a later leader's entries cut the log before these were written at all, and
+            // that leader was elected without this member. The older leader then lacks the
+            // acknowledgement of one of the later leader's voters, and cannot commit these entries.
             MessageType::MsgAppResp if term < state.term && state.vote == 0 => Ok(()),
             MessageType::MsgAppResp if term < state.term && is_cut_by_leader_of_others() => Ok(()),
             MessageType::MsgAppResp if index.0 > log.durable.last().max(committed) => {

@@ -55,7 +55,7 @@ struct Work {
 
 /// The simulator's knowledge of one run of a member.
 #[derive(Debug, Default)]
-struct Running {
+struct RunningMember {
     shown: Option<Arc<Facts>>,
     listed: Arc<[pb::Member]>,
     role: Role,
@@ -76,7 +76,7 @@ struct Running {
 #[derive(Debug, Default)]
 pub(super) struct TrueFacts {
     totals: Option<TotalsByEntry>,
-    members: BTreeMap<MemberId, Running>,
+    members: BTreeMap<MemberId, RunningMember>,
     learner_serves_watches: bool,
 }
 
@@ -110,7 +110,7 @@ impl Observer for TrueFacts {
     fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
         if let Observation::Started { member, stored, .. } = seen {
             let base = Some((stored.index.0, [0; COUNTED.len()]));
-            let running = Running { applied: stored.index, base, ..Running::default() };
+            let running = RunningMember { applied: stored.index, base, ..RunningMember::default() };
             self.members.insert(*member, running);
         }
         Ok(())
@@ -159,7 +159,7 @@ impl TrueFacts {
     }
 }
 
-impl Running {
+impl RunningMember {
     fn note_input(&mut self, input: &StateInput) {
         match *input {
             StateInput::FromReplica(ToState::Role(role)) => self.role = role,
@@ -312,7 +312,7 @@ mod tests {
             facts.committed = LogIndex(3);
             facts.leases = leases;
             let view = View::of(Mvcc::open(Arc::new(Rows::default())).unwrap().view(), facts);
-            let running = Running { base: Some(<_>::default()), ..Running::default() };
+            let running = RunningMember { base: Some(<_>::default()), ..RunningMember::default() };
             let members = [(MemberId(0), running)].into();
             let mut oracle = TrueFacts { members, ..TrueFacts::default() };
             described(oracle.check(&ShellObservation::Published(&view), &log, Settings::default()))
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn view_that_misses_an_input_is_rejected() {
-        let mut running = Running { shown: Some(Arc::default()), ..Running::default() };
+        let mut running = RunningMember { shown: Some(Arc::default()), ..RunningMember::default() };
         assert_eq!(running.check_drained(), Ok(()));
         running.note_input(&StateInput::StreamOpened { stream: StreamId(1), frame_bytes_max: 9 });
         assert_eq!(running.check_drained(), Err("streams 0, should be 1".into()));

@@ -26,7 +26,7 @@ const WATCH_STAY_MAX: Duration = Duration::from_millis(3_200);
 /// The stay of a watch that may not resume.
 const LONG_STAY_MIN: Duration = Duration::from_secs(16);
 
-type Checked = Result<(), String>;
+type CheckResult = Result<(), String>;
 
 /// The attempts of one call.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +54,7 @@ impl Clients {
         Self { pace, ..Self::default() }
     }
 
-    pub(super) fn observe(&mut self, now: Time, seen: &Observation) -> Checked {
+    pub(super) fn observe(&mut self, now: Time, seen: &Observation) -> CheckResult {
         match seen {
             Observation::Sent(sent) => return self.check_watches(now, sent.from),
             Observation::Stopped { member, .. } => {
@@ -70,7 +70,7 @@ impl Clients {
         Ok(())
     }
 
-    pub(super) fn observe_shell(&mut self, now: Time, seen: &ShellObservation<'_>) -> Checked {
+    pub(super) fn observe_shell(&mut self, now: Time, seen: &ShellObservation<'_>) -> CheckResult {
         match *seen {
             ShellObservation::Noted { member, note: Note::Fitness { unfit, .. } } => {
                 let since = self.unfit.remove(&member).map_or(now, |(_, since)| since);
@@ -109,7 +109,7 @@ impl Clients {
         Ok(())
     }
 
-    fn check_admission(&self, member: MemberId, first: CallId, has_choice: bool) -> Checked {
+    fn check_admission(&self, member: MemberId, first: CallId, has_choice: bool) -> CheckResult {
         let before = self.refused.get(&first).copied();
         let Some((why, _)) = self.unfit.get(&member) else { return Ok(()) };
         let Some(Attempts { only_member, had_choice, .. }) = before else {
@@ -141,7 +141,7 @@ impl Clients {
         *attempts
     }
 
-    fn check_refusal(&self, now: Time, first: CallId, attempts: Attempts) -> Checked {
+    fn check_refusal(&self, now: Time, first: CallId, attempts: Attempts) -> CheckResult {
         let Some(member) = attempts.only_member else { return Ok(()) };
         let since = self.unfit.get(&member).map_or(now, |it| it.1).max(attempts.since);
         if now.since(since) <= self.pace.longest(ADMISSION_MAX) {
@@ -151,7 +151,13 @@ impl Clients {
         Err(format!("member {member} has refused call {} for {ms} ms", first.0))
     }
 
-    fn check_end(&self, now: Time, member: MemberId, stream: StreamId, repeats: bool) -> Checked {
+    fn check_end(
+        &self,
+        now: Time,
+        member: MemberId,
+        stream: StreamId,
+        repeats: bool,
+    ) -> CheckResult {
         let unfit = self.unfit.get(&member);
         let is_disk_full = unfit.is_some_and(|it| it.0 == Unfit::DiskFull);
         let stay_min = if repeats || is_disk_full { WATCH_STAY_MIN } else { LONG_STAY_MIN };
@@ -164,7 +170,7 @@ impl Clients {
     }
 
     /// A member that sends a message runs, and has had a turn within an election timeout.
-    fn check_watches(&self, now: Time, member: MemberId) -> Checked {
+    fn check_watches(&self, now: Time, member: MemberId) -> CheckResult {
         let Some(&(_, unfit_since)) = self.unfit.get(&member) else { return Ok(()) };
         let stay_max = self.pace.longest(WATCH_STAY_MAX + self.pace.election_timeout);
         let is_late = |(_, (at, since)): &(&StreamId, &(MemberId, Time))| {

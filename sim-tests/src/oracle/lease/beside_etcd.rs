@@ -43,13 +43,14 @@ impl Lease {
         term: Term,
         ended: Time,
     ) -> Result<(), String> {
-        let life = &self.lives[&lease];
-        let renewals = self.etcd.renewals.range(..term).filter(|(led, _)| **led >= life.granted_in);
+        let record = &self.records[&lease];
+        let renewals =
+            self.etcd.renewals.range(..term).filter(|(led, _)| **led >= record.granted_in);
         let Some(renewed) = renewals.map(|(_, at)| *at).max() else { return Ok(()) };
-        if life.is_mistaken || ended >= renewed + self.pace.shortest(life.left_min) {
+        if record.is_mixed_up || ended >= renewed + self.pace.shortest(record.left_min) {
             return Ok(());
         }
-        let ttl = life.ttl.as_secs();
+        let ttl = record.ttl.as_secs();
         let lived = ended.since(renewed).as_millis();
         Err(format!("lease {lease} of {ttl} s ended {lived} ms after a deposed etcd renewed it"))
     }

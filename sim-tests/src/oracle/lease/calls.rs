@@ -10,14 +10,14 @@ use super::{Lease, LeaseCall};
 
 /// Time for which a renewal may still take effect after its client gave up, or after another copy
 /// of the member's question to the leader was answered.
-const LINGER: Duration = Duration::from_secs(12);
+const LATE_RENEWAL_MAX: Duration = Duration::from_secs(12);
 
 impl Lease {
     pub(super) fn note_called(
         &mut self,
         at: Time,
         call: CallId,
-        of: MemberId,
+        member: MemberId,
         operation: &Operation,
     ) {
         let (lease, renews) = match operation {
@@ -29,10 +29,11 @@ impl Lease {
             }
             _ => return,
         };
-        let living = self.lives.get(&lease).filter(|life| !life.is_over);
-        let life = living.map(|life| (life.number, life.promised));
-        let of = (of, self.led_by(of));
-        self.asked.insert(call, LeaseCall { lease, at, life, renews, of });
+        let unexpired = self.records.get(&lease).filter(|record| !record.is_over);
+        let number = unexpired.map(|record| record.number);
+        let promised = unexpired.and_then(|record| record.promised);
+        let led_in = self.led_by(member);
+        self.asked.insert(call, LeaseCall { lease, at, number, promised, renews, member, led_in });
     }
 
     pub(super) fn check_returned(
@@ -49,12 +50,13 @@ impl Lease {
         }
         let Some(asked) = self.asked.remove(&call) else { return Ok(()) };
         if asked.renews {
-            let (member, led) = asked.of;
-            let is_over =
-                *outcome != Outcome::Unknown && led.is_some() && self.led_by(member) == led;
-            let last = if is_over { at } else { at + LINGER };
-            if let Some(life) = self.lives.get_mut(&asked.lease) {
-                life.renewed = life.renewed.max(last);
+            let has_led_throughout =
+                asked.led_in.is_some() && self.led_by(asked.member) == asked.led_in;
+            // Any other member may have forwarded the renewal, and a copy may still be on its way.
+            let is_final = *outcome != Outcome::Unknown && has_led_throughout;
+            let last = if is_final { at } else { at + LATE_RENEWAL_MAX };
+            if let Some(record) = self.records.get_mut(&asked.lease) {
+                record.renewed = record.renewed.max(last);
             }
         }
         match outcome {
@@ -73,9 +75,9 @@ impl Lease {
         if let Some(Question::KeepAlive(renewal)) = &ask.question
             && self.forwarded.insert((from, ask.id))
             && !self.is_being_renewed(renewal.id)
-            && let Some(life) = self.lives.get_mut(&renewal.id)
+            && let Some(record) = self.records.get_mut(&renewal.id)
         {
-            life.renewed = life.renewed.max(at + LINGER);
+            record.renewed = record.renewed.max(at + LATE_RENEWAL_MAX);
         }
     }
 }

@@ -6,7 +6,7 @@
 //!          '--- a fast clock ---'            or, with clocks that drift, in this
 //!
 //!   last possible renewal, or promotion of a new leader
-//!          |-- TTL, extension, slow clock, work --|   ended by here, if that leader commits
+//!          |-- TTL, extension, slow clock, delay -|   ended by here, if that leader commits
 //!                                                     entries that it proposed later
 //! ```
 //!
@@ -42,24 +42,25 @@ use quorate_io_sim::world::shell_observation::ShellObservation;
 use quorate_proto::etcdserverpb as pb;
 
 use self::beside_etcd::BesideEtcd;
-use self::overdue::KeptTime;
+use self::overdue::OverdueSettings;
 use super::liveness::Pace;
 use super::wrong;
 use crate::model::{Judged, LEASE_TTL_MAX};
 
 const NAME: &str = "lease";
 /// Maximum time from a lease's end to its revoke, lost proposals included, while entries commit.
-const WORK: Duration = Duration::from_secs(10);
-/// The part of `WORK` that does not grow with the election timeout, after a revoke was refused.
+const REVOKE_DELAY_MAX: Duration = Duration::from_secs(10);
+/// The part of `REVOKE_DELAY_MAX` that does not grow with the election timeout, after a revoke was
+/// refused.
 const RETRY_MIN: Duration = Duration::from_secs(8);
-/// Like `WORK`, while no message is lost.
-const WORK_AT_REST: Duration = Duration::from_secs(2);
+/// Like `REVOKE_DELAY_MAX`, while no message is lost.
+const REVOKE_DELAY_WITHOUT_FAULTS: Duration = Duration::from_secs(2);
 /// Time for which a member may not know that it was deposed, after its clock stood still.
-const CONFUSION: Duration = Duration::from_secs(4);
+const STALE_LEADER_MAX: Duration = Duration::from_secs(4);
 
 /// One lease from grant to end. An ID may be granted again.
 #[derive(Debug)]
-struct Life {
+struct LeaseRecord {
     ttl: Duration,
     granted_in: Term,
     /// Distinguishes leases with the same ID.
@@ -70,16 +71,17 @@ struct Life {
     renewed: Time,
     /// Its newest checkpoint; `None` if it was renewed since.
     checkpoint: Option<Checkpoint>,
-    /// The least that a checkpoint ever said was left.
+    /// The shortest remaining time that any checkpoint has recorded, or else the TTL.
     left_min: Duration,
-    /// Whether one was ever proposed.
+    /// Whether a checkpoint was ever proposed.
     has_had_checkpoint: bool,
     /// Time at which its expiry was proposed, if it expired.
     ended: Option<Time>,
     /// The entry that granted it, if an earlier lease had this ID.
     granted_again: Option<LogIndex>,
-    /// Whether an entry for that earlier lease has shortened it, as the rules allowed.
-    is_mistaken: bool,
+    /// Whether an expiry or checkpoint for that earlier lease may have hit this one. Rules without
+    /// grant indexes allow that.
+    is_mixed_up: bool,
     is_over: bool,
 }
 
@@ -97,11 +99,15 @@ struct Checkpoint {
 struct LeaseCall {
     lease: i64,
     at: Time,
-    /// The lease's number when the call was made, if it existed, and its `promised` time.
-    life: Option<(u64, Option<Time>)>,
+    /// The lease's `number` when the call was made, if the lease existed.
+    number: Option<u64>,
+    /// Its `promised` time then.
+    promised: Option<Time>,
     renews: bool,
-    /// The member called, and the term in which it led then, if it did.
-    of: (MemberId, Option<Term>),
+    /// The member that was called.
+    member: MemberId,
+    /// The term in which that member led then, if it did.
+    led_in: Option<Term>,
 }
 
 /// The leader of the newest term.
@@ -129,8 +135,8 @@ pub struct Lease {
     pace: Pace,
     /// Requests that auth refuses neither grant nor revoke leases.
     entry_check: Judged,
-    lives: BTreeMap<i64, Life>,
-    numbers: u64,
+    records: BTreeMap<i64, LeaseRecord>,
+    grant_count: u64,
     /// Committed grants that no leader has applied yet. A lease's time begins only then.
     unapplied: Vec<(LogIndex, i64)>,
     asked: BTreeMap<CallId, LeaseCall>,
@@ -141,7 +147,7 @@ pub struct Lease {
     leadership: Option<Leadership>,
     /// The first entry of the leader's term.
     first_of_term: Option<LogIndex>,
-    clients: BTreeSet<u64>,
+    client_proposals: BTreeSet<u64>,
     proposals: BTreeMap<u64, Proposal>,
     committed: LogIndex,
     applied: BTreeMap<MemberId, LogIndex>,
@@ -153,10 +159,10 @@ pub struct Lease {
     thawed: BTreeMap<MemberId, Time>,
     leader_thawed: Time,
     /// The last time at which revokes were held up: by an alarm, or behind one that was slow.
-    halted: Option<Time>,
+    revokes_stalled_at: Option<Time>,
     next_check: Time,
     etcd: BesideEtcd,
-    kept_time: Option<KeptTime>,
+    overdue_settings: Option<OverdueSettings>,
 }
 
 impl Lease {
@@ -166,7 +172,7 @@ impl Lease {
     }
 
     /// The last time at which the clock of a leader, or of the member that answered, stood still.
-    fn still_at(&self, now: Time, answered: Option<MemberId>) -> Time {
+    fn last_frozen_at(&self, now: Time, answered: Option<MemberId>) -> Time {
         if self.frozen.iter().any(|(member, has_led)| *has_led || Some(*member) == answered) {
             return now;
         }
@@ -198,7 +204,7 @@ impl Lease {
             return;
         };
         for (_, lease) in self.unapplied.extract_if(.., |(granted, _)| *granted <= index) {
-            self.lives.entry(lease).and_modify(|life| life.renewed = life.renewed.max(at));
+            self.records.entry(lease).and_modify(|record| record.renewed = record.renewed.max(at));
         }
         if leadership.since.is_none() && self.first_of_term.is_some_and(|first| first <= index) {
             leadership.since = Some(at);
@@ -222,9 +228,10 @@ impl Lease {
     }
 
     fn note_proposed(&mut self, at: Time, member: MemberId, id: u64, call: Option<CallId>) {
+        // Only a member's own proposals can be expiries: a client may revoke a lease at any time.
         if call.is_some() {
-            self.clients.insert(id);
-        } else if !self.clients.contains(&id) {
+            self.client_proposals.insert(id);
+        } else if !self.client_proposals.contains(&id) {
             let role = self.roles.get(&member).copied().unwrap_or_default();
             let applied = self.applied.get(&member).copied().unwrap_or_default();
             self.proposals.entry(id).or_insert(Proposal { at, role, applied });
@@ -243,23 +250,24 @@ impl Lease {
     ) -> Result<(), String> {
         let lease = asked.lease;
         let ttl = answer.ttl;
-        let LeaseCall { at, life, .. } = asked;
-        let Some(current) = self.lives.get(&lease) else {
+        let LeaseCall { at, number, .. } = asked;
+        let Some(current) = self.records.get(&lease) else {
             return Err(format!("lease {lease} was renewed, but was never granted"));
         };
         let granted = current.ttl.as_secs();
-        let is_same = life.is_some_and(|(number, _)| number == current.number);
-        // A confused member may also speak of an earlier lease with this ID.
-        let still = self.still_at(*at, Some(asked.of.0));
-        let is_confused = still + CONFUSION > *at && still > Time::ZERO;
-        if !is_same || is_confused {
+        let is_same = *number == Some(current.number);
+        // After its clock stood still, a deposed leader may answer from its old state, even about
+        // an earlier lease with this ID.
+        let frozen_at = self.last_frozen_at(*at, Some(asked.member));
+        let may_be_stale = frozen_at + STALE_LEADER_MAX > *at && frozen_at > Time::ZERO;
+        if !is_same || may_be_stale {
             return Ok(());
         }
         if u64::try_from(ttl) != Ok(granted) {
             return Err(format!("lease {lease} of {granted} s was renewed for {ttl} s"));
         }
         let answered_in = answer.header.as_ref().map(|header| Term(header.raft_term));
-        if let (Some(led), Some(newest)) = (asked.of.1, self.leadership)
+        if let (Some(led), Some(newest)) = (asked.led_in, self.leadership)
             && answered_in == Some(led)
             && led < newest.term
             && newest.elected + self.pace.longest(self.pace.election_timeout) < *at
@@ -273,12 +281,14 @@ impl Lease {
         self.promise(lease, *at)
     }
 
-    /// Notes an answer which says that a lease lives. The client asked at `called`.
+    /// Notes an acknowledged grant or renewal. Its TTL counts from the call at `called`, because
+    /// the leader may have started its timer at any time between the call and the answer.
     fn promise(&mut self, lease: i64, called: Time) -> Result<(), String> {
-        let Some(life) = self.lives.get_mut(&lease) else { return Ok(()) };
-        life.promised = life.promised.max(Some(called)).filter(|_| !life.is_mistaken);
-        let life = &self.lives[&lease];
-        match life.ended {
+        let Some(record) = self.records.get_mut(&lease) else { return Ok(()) };
+        record.promised = record.promised.max(Some(called)).filter(|_| !record.is_mixed_up);
+        let record = &self.records[&lease];
+        // The answer may arrive after the expiry was committed, which must still have respected it.
+        match record.ended {
             Some(ended) => self.check_end(lease, ended),
             None => Ok(()),
         }
@@ -286,12 +296,12 @@ impl Lease {
 
     /// Checks a lease whose expiry was proposed at `ended`.
     fn check_end(&self, lease: i64, ended: Time) -> Result<(), String> {
-        let life = &self.lives[&lease];
-        let Some(promised) = life.promised else { return Ok(()) };
-        if ended >= promised + self.pace.shortest(life.ttl) {
+        let record = &self.records[&lease];
+        let Some(promised) = record.promised else { return Ok(()) };
+        if ended >= promised + self.pace.shortest(record.ttl) {
             return Ok(());
         }
-        let ttl = life.ttl.as_secs();
+        let ttl = record.ttl.as_secs();
         let lived = ended.since(promised).as_millis();
         Err(format!("lease {lease} of {ttl} s ended {lived} ms after its last renewal's call"))
     }
@@ -318,7 +328,7 @@ impl Lease {
         let id = request.header.as_ref().map_or(request.id, |header| header.id);
         let is_permitted = self.entry_check.take_entry(entry, &mut request).is_ok();
         if self.entry_check.alarms().is_raised(pb::AlarmType::Corrupt) {
-            self.halted = Some(at);
+            self.revokes_stalled_at = Some(at);
         }
         if let Some(grant) = request.lease_grant.as_ref().filter(|_| is_permitted) {
             self.begin(at, grant, entry);
@@ -328,23 +338,27 @@ impl Lease {
                 .map_err(|how| format!("lease {} got a checkpoint {how}", point.id))?;
             let left = u64::try_from(point.remaining_ttl).ok().filter(|left| *left > 0);
             if left.is_some() {
-                self.note_mistaken(point.id, id);
+                self.note_mix_up(point.id, id);
             }
-            if let Some(life) = self.lives.get_mut(&point.id) {
+            if let Some(record) = self.records.get_mut(&point.id) {
                 let proposed = self.proposals.get(&id).map_or(Time::ZERO, |it| it.at);
                 let term = entry.term;
                 let left = left.map(Duration::from_secs);
-                life.checkpoint =
+                record.checkpoint =
                     left.map(|left| Checkpoint { term, proposed, committed: at, left });
-                life.left_min = left.map_or(life.left_min, |left| left.min(life.left_min));
+                record.left_min = left.map_or(record.left_min, |left| left.min(record.left_min));
             }
         }
         if let Some(revoke) = request.lease_revoke.as_ref().filter(|_| is_permitted) {
             // The leader limits its revokes in flight, so a stalled log leaves a backlog.
-            if self.proposals.get(&id).is_some_and(|it| at.since(it.at) > WORK_AT_REST) {
-                self.halted = Some(at);
+            if self
+                .proposals
+                .get(&id)
+                .is_some_and(|it| at.since(it.at) > REVOKE_DELAY_WITHOUT_FAULTS)
+            {
+                self.revokes_stalled_at = Some(at);
             }
-            self.note_mistaken(revoke.id, id);
+            self.note_mix_up(revoke.id, id);
             self.check_revoke(entry.term, revoke.id, id)?;
         }
         self.check_overdue(at, id)
@@ -352,31 +366,32 @@ impl Lease {
 
     /// Drops the promises of a lease, if proposal `id` may have been meant for an earlier one with
     /// its ID and could not say so.
-    fn note_mistaken(&mut self, lease: i64, id: u64) {
-        if let (Some(life), Some(proposal)) = (self.lives.get_mut(&lease), self.proposals.get(&id))
-            && Some(proposal.applied) < life.granted_again
+    fn note_mix_up(&mut self, lease: i64, id: u64) {
+        if let (Some(record), Some(proposal)) =
+            (self.records.get_mut(&lease), self.proposals.get(&id))
+            && Some(proposal.applied) < record.granted_again
             && proposal.applied < self.unnamed_until
         {
-            life.is_mistaken = true;
-            life.promised = None;
+            record.is_mixed_up = true;
+            record.promised = None;
         }
     }
 
     fn begin(&mut self, at: Time, grant: &pb::LeaseGrantRequest, entry: &Entry) {
         let Entry { index, term: granted_in, .. } = *entry;
-        let last = self.lives.get(&grant.id);
-        if last.is_some_and(|life| !life.is_over) || grant.ttl > LEASE_TTL_MAX {
+        let last = self.records.get(&grant.id);
+        if last.is_some_and(|record| !record.is_over) || grant.ttl > LEASE_TTL_MAX {
             return;
         }
         // A delayed renewal of an earlier lease with this ID renews this one.
-        let renewed = last.map_or(at, |life| life.renewed.max(at));
-        self.numbers += 1;
+        let renewed = last.map_or(at, |record| record.renewed.max(at));
+        self.grant_count += 1;
         self.unapplied.push((index, grant.id));
         let ttl = u64::try_from(grant.ttl).unwrap_or(0).max(self.pace.lease_ttl_min());
-        let life = Life {
+        let record = LeaseRecord {
             ttl: Duration::from_secs(ttl),
             granted_in,
-            number: self.numbers,
+            number: self.grant_count,
             promised: None,
             renewed,
             checkpoint: None,
@@ -384,19 +399,20 @@ impl Lease {
             has_had_checkpoint: false,
             ended: None,
             granted_again: last.map(|_| index),
-            is_mistaken: false,
+            is_mixed_up: false,
             is_over: false,
         };
-        self.lives.insert(grant.id, life);
+        self.records.insert(grant.id, record);
     }
 
     fn check_revoke(&mut self, term: Term, lease: i64, id: u64) -> Result<(), String> {
-        let Some(life) = self.lives.get_mut(&lease).filter(|life| !life.is_over) else {
+        let Some(record) = self.records.get_mut(&lease).filter(|record| !record.is_over) else {
             return Ok(());
         };
-        life.is_over = true;
+        record.is_over = true;
+        // A revoke that is no member's own proposal is a client's, and cannot be too early.
         let Some(&Proposal { at, .. }) = self.proposals.get(&id) else { return Ok(()) };
-        life.ended = Some(at);
+        record.ended = Some(at);
         self.check_leader(term, id).map_err(|how| format!("lease {lease} expired {how}"))?;
         self.check_end(lease, at)?;
         self.check_was_overdue(lease)?;
@@ -420,12 +436,12 @@ impl Lease {
         let Some(Leadership { elected, .. }) = self.leadership.filter(|it| it.term == term) else {
             return Ok(());
         };
-        let life = &self.lives[&lease];
-        let due = self.pace.shortest(life.left_min + self.extension_min(life));
-        if ended >= elected + due || life.renewed >= elected || self.is_being_renewed(lease) {
+        let record = &self.records[&lease];
+        let due = self.pace.shortest(record.left_min + self.extension_min(record));
+        if ended >= elected + due || record.renewed >= elected || self.is_being_renewed(lease) {
             return Ok(());
         }
-        let left = life.left_min.as_secs();
+        let left = record.left_min.as_secs();
         let lived = ended.since(elected).as_millis();
         Err(format!(
             "lease {lease} had {left} s left at the election of term {term}, and ended {lived} ms \
@@ -433,7 +449,8 @@ impl Lease {
         ))
     }
 
-    /// Entry `id` is committed: everything that its leader had to propose earlier must be done.
+    /// Called when proposal `id` is committed. The log keeps the order of a leader's proposals, so
+    /// each expiry that was due well before this proposal must be committed, too.
     fn check_overdue(&mut self, at: Time, id: u64) -> Result<(), String> {
         let Some(proposal) = self.proposals.get(&id) else { return Ok(()) };
         let Proposal { at: proposed, role, .. } = *proposal;
@@ -442,23 +459,25 @@ impl Lease {
             return Ok(());
         }
         self.next_check = at + Duration::from_secs(1);
-        self.check_living(proposed, WORK)
+        self.check_unexpired(proposed, REVOKE_DELAY_MAX)
     }
 
     /// Checks that every lease alive at `at` has been renewed recently enough.
-    fn check_living(&self, at: Time, work: Duration) -> Result<(), String> {
+    fn check_unexpired(&self, at: Time, work: Duration) -> Result<(), String> {
         let Some(since) = self.leadership.and_then(|leadership| leadership.since) else {
             return Ok(());
         };
-        for (&lease, life) in self.lives.iter().filter(|(_, life)| !life.is_over) {
-            let (last, left) = self.most_left(life, |_| true);
-            let last = last.max(since).max(self.still_at(at, None));
+        for (&lease, record) in self.records.iter().filter(|(_, record)| !record.is_over) {
+            let (last, left) = self.most_left(record, |_| true);
+            let last = last.max(since).max(self.last_frozen_at(at, None));
             let ends = last + self.pace.longest(left);
             // An end that was held up is proposed again after the timeout of a request.
-            let retry = WORK.max(RETRY_MIN + 2 * self.pace.longest(self.pace.election_timeout));
-            let due = (ends + work).max(self.halted.map_or(Time::ZERO, |at| at + retry));
+            let retry =
+                REVOKE_DELAY_MAX.max(RETRY_MIN + 2 * self.pace.longest(self.pace.election_timeout));
+            let due =
+                (ends + work).max(self.revokes_stalled_at.map_or(Time::ZERO, |at| at + retry));
             if due < at && !self.is_being_renewed(lease) {
-                let ttl = life.checkpoint.map_or(life.ttl, |it| it.left);
+                let ttl = record.checkpoint.map_or(record.ttl, |it| it.left);
                 let ttl = ttl.as_secs();
                 let over = at.since(last).as_millis();
                 return Err(format!(
@@ -479,7 +498,7 @@ impl Observer for Lease {
         } else if let ShellObservation::EtcdRenews { term } = *seen {
             self.note_etcd_renewal(at, term);
         } else if let ShellObservation::Configured(config) = seen {
-            self.kept_time = KeptTime::of(config);
+            self.overdue_settings = OverdueSettings::of(config);
         } else if let ShellObservation::Fed { input: StateInput::Ask { from, ask }, .. } = seen {
             self.note_forwarded(at, *from, ask);
         }
@@ -518,6 +537,8 @@ impl Observer for Lease {
             }
             Observation::Proposed { member, id, call, data, .. } => {
                 self.note_proposed(at, *member, id.0, *call);
+                // Only a member's own proposals can be expiries: a client may revoke a lease at any
+                // time.
                 if call.is_some() { Ok(()) } else { self.check_checkpoints(at, *member, data) }
             }
             Observation::Applied { member, index, .. } => {
@@ -534,7 +555,7 @@ impl Observer for Lease {
                 }
                 new
             }
-            Observation::Finished { .. } => self.check_living(at, WORK_AT_REST),
+            Observation::Finished { .. } => self.check_unexpired(at, REVOKE_DELAY_WITHOUT_FAULTS),
             _ => Ok(()),
         };
         checked.map_err(|what| wrong(NAME, what))

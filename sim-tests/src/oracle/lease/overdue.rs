@@ -1,5 +1,7 @@
 //! Overdue leases keep their time across elections, and healthy ones cost no entries.
 //!
+//! A lease is overdue if its client is late with the renewal, and healthy otherwise.
+//!
 //! - No lease gets a checkpoint in the first half of the time that this leader has promised.
 //! - No lease expires without a checkpoint, if it has lasted long enough to get one.
 //! - A new leader does not extend a lease that has a checkpoint.
@@ -12,17 +14,17 @@ use quorate_core::tight_limits::TightLimit;
 use quorate_core::time::{Duration, Time};
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 
-use super::{Checkpoint, Leadership, Lease, Life};
+use super::{Checkpoint, Leadership, Lease, LeaseRecord};
 
 /// The settings of members that keep the time of overdue leases.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct KeptTime {
+pub(super) struct OverdueSettings {
     checkpoint_interval: Duration,
     /// Whether an entry has room for all checkpoints that are due, and the leader for that entry.
     has_room: bool,
 }
 
-impl KeptTime {
+impl OverdueSettings {
     pub(super) fn of(config: &Config) -> Option<Self> {
         let is_usual = |limit| config.tight_limits.bound(limit, usize::MAX) == usize::MAX;
         config.keeps_lease_time.then(|| Self {
@@ -33,30 +35,30 @@ impl KeptTime {
 }
 
 impl Lease {
-    /// A time, and the most that a leader gave the lease then or at its promotion. Only a
-    /// checkpoint that `counts` shortens it.
+    /// Returns the latest time from which the leader may count, unless it was promoted later, and
+    /// the most that the lease can have had left then. Only a checkpoint that `counts` shortens it.
     pub(super) fn most_left(
         &self,
-        life: &Life,
+        record: &LeaseRecord,
         counts: impl Fn(&Checkpoint) -> bool,
     ) -> (Time, Duration) {
         let extension = self.extension_max();
         // A checkpoint of an earlier lease does not move the present leader's deadline.
-        let Some(point) = life.checkpoint.filter(|it| !life.is_mistaken && counts(it)) else {
-            return (life.renewed, life.ttl + extension);
+        let Some(point) = record.checkpoint.filter(|it| !record.is_mixed_up && counts(it)) else {
+            return (record.renewed, record.ttl + extension);
         };
-        match self.kept_time {
+        match self.overdue_settings {
             // A renewal would have cleared the checkpoint first.
             None => (point.committed, point.left + extension),
             // A renewal moves the deadline, also if its clear is lost.
-            Some(_) if life.renewed >= point.proposed => (life.renewed, life.ttl + extension),
+            Some(_) if record.renewed >= point.proposed => (record.renewed, record.ttl + extension),
             Some(_) => (point.committed, point.left + extension - self.pace.election_timeout),
         }
     }
 
     /// The least that a new leader adds to what this lease had left.
-    pub(super) fn extension_min(&self, life: &Life) -> Duration {
-        let is_overdue = self.kept_time.is_some() && life.has_had_checkpoint;
+    pub(super) fn extension_min(&self, record: &LeaseRecord) -> Duration {
+        let is_overdue = self.overdue_settings.is_some() && record.has_had_checkpoint;
         if is_overdue { Duration::ZERO } else { self.pace.election_timeout }
     }
 
@@ -70,7 +72,7 @@ impl Lease {
         let request = InternalRaftRequest::decode(data.clone()).unwrap_or_default();
         let points = request.lease_checkpoint.iter().flat_map(|it| &it.checkpoints);
         for lease in points.filter(|it| it.remaining_ttl > 0).map(|it| it.id) {
-            self.lives.entry(lease).and_modify(|life| life.has_had_checkpoint = true);
+            self.records.entry(lease).and_modify(|record| record.has_had_checkpoint = true);
             if self.is_healthy(at, member, lease) == Some(true) {
                 return Err(format!("lease {lease} gets a checkpoint, but was renewed in time"));
             }
@@ -79,22 +81,22 @@ impl Lease {
     }
 
     fn is_healthy(&self, at: Time, leader: MemberId, lease: i64) -> Option<bool> {
-        let life = self.lives.get(&lease)?;
-        let kept = self.kept_time?;
+        let record = self.records.get(&lease)?;
+        let settings = self.overdue_settings?;
         let Leadership { since, .. } = self.leadership.filter(|it| it.member == leader)?;
         // The deposed leader may have made an earlier promise.
         let own_from = since? + self.pace.longest(self.pace.election_timeout);
-        let promised = life.promised.filter(|it| *it > own_from && !life.is_over)?;
-        Some(at < promised + self.pace.shortest(kept.checkpoint_interval.min(life.ttl / 2)))
+        let promised = record.promised.filter(|it| *it > own_from && !record.is_over)?;
+        Some(at < promised + self.pace.shortest(settings.checkpoint_interval.min(record.ttl / 2)))
     }
 
     /// Checks a lease that has expired.
     pub(super) fn check_was_overdue(&self, lease: i64) -> Result<(), String> {
-        let life = &self.lives[&lease];
+        let record = &self.records[&lease];
         // A checkpoint waits a second for its entry, and a leader may be late without noticing.
-        let is_long = life.ttl / 2 > Duration::from_secs(2) + self.pace.election_timeout;
-        let is_owed = self.kept_time.is_some_and(|it| it.has_room) && !self.etcd.was_known;
-        if is_long && is_owed && !life.has_had_checkpoint && !life.is_mistaken {
+        let is_long = record.ttl / 2 > Duration::from_secs(2) + self.pace.election_timeout;
+        let is_owed = self.overdue_settings.is_some_and(|it| it.has_room) && !self.etcd.was_known;
+        if is_long && is_owed && !record.has_had_checkpoint && !record.is_mixed_up {
             return Err(format!("lease {lease} has expired without a checkpoint"));
         }
         Ok(())

@@ -434,7 +434,7 @@ fn late_expiry_may_end_the_next_lease_only_under_older_rules() {
         let named = pb::GrantIndexes { indexes: indexes.to_vec() };
         let data = [expiry.encode_to_vec(), named.encode_to_vec()].concat();
         run.commit_data(2, 11_400, RequestId(104), None, data.into());
-        (run.oracle.lives[&LEASE].is_over, run.finish(12_000))
+        (run.oracle.records[&LEASE].is_over, run.finish(12_000))
     };
     assert_eq!(said(ApplyRules::Etcd, &[]), (true, "fine".into()));
     assert_eq!(said(ApplyRules::GrantIndexes, &[0]), (false, "fine".into()));
@@ -446,7 +446,7 @@ fn late_expiry_may_end_the_next_lease_only_under_older_rules() {
 fn only_an_overdue_lease_gets_checkpoints_and_then_no_extension() {
     let said = |checkpoint_at: Option<u64>, go_on: fn(&mut Run)| {
         let mut run = Run::new(0);
-        run.oracle.kept_time = KeptTime::of(&quorate_core::member::Config::shipped());
+        run.oracle.overdue_settings = OverdueSettings::of(&quorate_core::member::Config::shipped());
         run.see(1_100, &applied(1, run.entries, 0));
         run.renew(3_000, 3_010);
         if let Some(ms) = checkpoint_at {

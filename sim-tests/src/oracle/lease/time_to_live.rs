@@ -3,7 +3,7 @@
 use quorate_core::time::{Duration, Time};
 use quorate_proto::etcdserverpb as pb;
 
-use super::{Leadership, Lease, LeaseCall, Life};
+use super::{Leadership, Lease, LeaseCall, LeaseRecord};
 
 impl Lease {
     pub(super) fn check_time_to_live(
@@ -24,18 +24,18 @@ impl Lease {
                 .then_some(())
                 .ok_or_else(|| format!("lease {lease} is gone, yet has {ttl} s or keys"));
         }
-        let Some(life) = self.lives.get(&lease) else {
+        let Some(record) = self.records.get(&lease) else {
             return Err(format!("lease {lease} has {ttl} s left, but was never granted"));
         };
         let left = Duration::from_secs(u64::try_from(ttl).unwrap_or(0));
-        let most = life.ttl + self.extension_max();
-        let is_same = asked.life.is_some_and(|(number, _)| number == life.number);
+        let most = record.ttl + self.extension_max();
+        let is_same = asked.number == Some(record.number);
         if is_same && left > most {
             return Err(format!("lease {lease} of {granted} s has {ttl} s left"));
         }
-        if is_same && !life.is_over {
-            self.check_least(at, asked, life, left)?;
-            self.check_most(at, asked, life, left)?;
+        if is_same && !record.is_over {
+            self.check_least(at, asked, record, left)?;
+            self.check_most(at, asked, record, left)?;
         }
         Ok(())
     }
@@ -45,13 +45,13 @@ impl Lease {
         &self,
         at: Time,
         asked: &LeaseCall,
-        life: &Life,
+        record: &LeaseRecord,
         left: Duration,
     ) -> Result<(), String> {
-        let Some((_, Some(promised))) = asked.life.filter(|_| !life.is_mistaken) else {
+        let Some(promised) = asked.promised.filter(|_| !record.is_mixed_up) else {
             return Ok(());
         };
-        let due = (promised + self.pace.shortest(life.ttl)).since(at);
+        let due = (promised + self.pace.shortest(record.ttl)).since(at);
         if self.pace.shortest(due) < left + Duration::from_secs(1) {
             return Ok(());
         }
@@ -66,14 +66,14 @@ impl Lease {
         &self,
         at: Time,
         asked: &LeaseCall,
-        life: &Life,
+        record: &LeaseRecord,
         left: Duration,
     ) -> Result<(), String> {
         let leadership = self.leadership.filter(|_| !self.is_being_renewed(asked.lease));
         let Some(Leadership { term, since: Some(since), .. }) = leadership else { return Ok(()) };
         // A leader that wakes from a pause counts anew, without checkpoints that are on their way.
-        let (last, given) = self.most_left(life, |it| it.term < term || it.proposed >= since);
-        let last = last.max(since).max(self.still_at(at, Some(asked.of.0)));
+        let (last, given) = self.most_left(record, |it| it.term < term || it.proposed >= since);
+        let last = last.max(since).max(self.last_frozen_at(at, Some(asked.member)));
         let whole = self.pace.longest(given);
         let most = self.pace.longest((last + whole).since(asked.at));
         if left <= most {

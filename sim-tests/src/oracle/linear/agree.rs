@@ -41,22 +41,25 @@ pub(super) fn is_reply_to(call: &Call, reply: &Reply) -> bool {
     Reply::parse(name, &reply.encode()).is_some_and(|again| again == *reply)
 }
 
-type Compared = Result<(), String>;
+type CheckResult = Result<(), String>;
 
-fn field<T: PartialEq + Debug>(name: &str, expected: &T, actual: &T) -> Compared {
+fn field<T: PartialEq + Debug>(name: &str, expected: &T, actual: &T) -> CheckResult {
     if expected == actual {
         return Ok(());
     }
     Err(format!("{name} is {actual:?}, should be {expected:?}"))
 }
 
-fn header(expected: &Option<pb::ResponseHeader>, actual: &Option<pb::ResponseHeader>) -> Compared {
+fn header(
+    expected: &Option<pb::ResponseHeader>,
+    actual: &Option<pb::ResponseHeader>,
+) -> CheckResult {
     let revision =
         |header: &Option<pb::ResponseHeader>| header.as_ref().map_or(0, |it| it.revision);
     field("header.revision", &revision(expected), &revision(actual))
 }
 
-fn compare_put(expected: &pb::PutResponse, actual: &pb::PutResponse) -> Compared {
+fn compare_put(expected: &pb::PutResponse, actual: &pb::PutResponse) -> CheckResult {
     header(&expected.header, &actual.header)?;
     field("prev_kv", &expected.prev_kv, &actual.prev_kv)
 }
@@ -64,7 +67,7 @@ fn compare_put(expected: &pb::PutResponse, actual: &pb::PutResponse) -> Compared
 fn compare_delete(
     expected: &pb::DeleteRangeResponse,
     actual: &pb::DeleteRangeResponse,
-) -> Compared {
+) -> CheckResult {
     header(&expected.header, &actual.header)?;
     field("deleted", &expected.deleted, &actual.deleted)?;
     field("prev_kvs", &expected.prev_kvs, &actual.prev_kvs)
@@ -74,7 +77,7 @@ fn compare_grant(
     grant: &pb::LeaseGrantRequest,
     expected: &pb::LeaseGrantResponse,
     actual: &pb::LeaseGrantResponse,
-) -> Compared {
+) -> CheckResult {
     header(&expected.header, &actual.header)?;
     if grant.id != 0 {
         field("ID", &expected.id, &actual.id)?;
@@ -86,7 +89,7 @@ fn compare_txn(
     txn: &pb::TxnRequest,
     expected: &pb::TxnResponse,
     actual: &pb::TxnResponse,
-) -> Compared {
+) -> CheckResult {
     // The wrong branch is the cause of a wrong revision.
     field("succeeded", &expected.succeeded, &actual.succeeded)?;
     header(&expected.header, &actual.header)?;
@@ -102,7 +105,7 @@ fn compare_txn(
 fn compare_op(
     request: &Option<Request>,
     responses: (&Option<Response>, &Option<Response>),
-) -> Compared {
+) -> CheckResult {
     match (request, responses) {
         (
             Some(Request::RequestRange(range)),
@@ -130,7 +133,7 @@ fn compare_range(
     range: &pb::RangeRequest,
     expected: &pb::RangeResponse,
     actual: &pb::RangeResponse,
-) -> Compared {
+) -> CheckResult {
     header(&expected.header, &actual.header)?;
     field("count", &expected.count, &actual.count)?;
     field("more", &expected.more, &actual.more)?;
@@ -159,7 +162,7 @@ fn settle(target: SortTarget, kvs: &[KeyValue], more: bool) -> Vec<KeyValue> {
     kvs
 }
 
-fn compare_kvs(expected: &[KeyValue], actual: &[KeyValue]) -> Compared {
+fn compare_kvs(expected: &[KeyValue], actual: &[KeyValue]) -> CheckResult {
     for (place, (expected, actual)) in expected.iter().zip(actual).enumerate() {
         field(&format!("kvs[{place}]"), expected, actual)?;
     }

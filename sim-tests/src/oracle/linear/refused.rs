@@ -11,7 +11,7 @@ use crate::history::{Call, History, Operation, Outcome, Reply, Truth};
 use crate::model::{Compaction, Model, has_too_many_ops};
 
 /// An operation that is not explained yet.
-struct Open {
+struct UnexplainedOperation {
     place: usize,
     /// The last state that may explain it.
     last: usize,
@@ -36,7 +36,7 @@ pub(super) fn check(
         return;
     }
     let mut model = start.clone();
-    let mut open: Vec<Open> = Vec::new();
+    let mut open: Vec<UnexplainedOperation> = Vec::new();
     let mut was_aside = true;
     for state in 0..=steps.len() {
         open.extend(waiting.remove(&state).unwrap_or_default());
@@ -145,13 +145,13 @@ fn waiting(
     steps: &[Step],
     windows: &Windows,
     start: &Model,
-) -> BTreeMap<usize, Vec<Open>> {
+) -> BTreeMap<usize, Vec<UnexplainedOperation>> {
     let born = births(steps, start);
     let mut has_step = vec![false; operations.len()];
     for place in steps.iter().filter_map(|step| step.operation) {
         has_step[place] = true;
     }
-    let mut waiting: BTreeMap<usize, Vec<Open>> = BTreeMap::new();
+    let mut waiting: BTreeMap<usize, Vec<UnexplainedOperation>> = BTreeMap::new();
     for (place, operation) in operations.iter().enumerate() {
         let is_checked = match operation.outcome {
             Outcome::Refused(refusal) => is_about_state(refusal),
@@ -170,7 +170,7 @@ fn waiting(
         let last = (window.last / 2).min(steps.len());
         let first = first.min(last);
         let needs_keys = needs_keys(operation);
-        let open = Open { place, last, needs_keys, is_new: true };
+        let open = UnexplainedOperation { place, last, needs_keys, is_new: true };
         waiting.entry(first).or_default().push(open);
     }
     waiting
@@ -197,7 +197,7 @@ const fn is_about_state(refusal: Refusal) -> bool {
 
 /// Without a log, events that create no revision may explain a refusal: a compaction or lease
 /// change that was not answered, or the expiry of a lease.
-fn is_excused(history: &History, open: &Open) -> bool {
+fn is_excused(history: &History, open: &UnexplainedOperation) -> bool {
     let operation = &history.operations[open.place];
     // Such a history does not contain the times at which leases end.
     let Outcome::Refused(refusal) = operation.outcome else {
@@ -221,6 +221,6 @@ fn is_excused(history: &History, open: &Open) -> bool {
         && history.operations.iter().any(|operation| {
             operation.called < returned
                 && (operation.outcome == Outcome::Unknown && is_traceless(&operation.call)
-                    || refusal == Refusal::LeaseNotFound && ended(operation))
+                    || (refusal == Refusal::LeaseNotFound && ended(operation)))
         })
 }

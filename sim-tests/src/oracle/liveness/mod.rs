@@ -80,7 +80,7 @@ pub struct Liveness {
     healed: Option<Healed>,
     /// Calls after the cluster had to work again. `given_up` counts unanswered calls to members of
     /// the quorum; `served` contains the clients that any member answered.
-    given_up: BTreeMap<ClientId, GivenUp>,
+    given_up: BTreeMap<ClientId, UnansweredCalls>,
     served: BTreeSet<ClientId>,
     /// Calls made after that time: time of the call, and whether it went to the quorum.
     late_calls: BTreeMap<CallId, (Time, bool)>,
@@ -88,7 +88,7 @@ pub struct Liveness {
 
 /// Unanswered calls of one client.
 #[derive(Debug)]
-struct GivenUp {
+struct UnansweredCalls {
     /// Time at which the first was given up.
     since: Time,
     calls: u32,
@@ -152,7 +152,7 @@ impl Liveness {
                 if *outcome != Outcome::Unknown || !is_due {
                     return;
                 }
-                let first = GivenUp { since: at, calls: 0, waited: Duration::ZERO };
+                let first = UnansweredCalls { since: at, calls: 0, waited: Duration::ZERO };
                 let given_up = self.given_up.entry(*client).or_insert(first);
                 given_up.calls += 1;
                 given_up.waited += at.since(called);
@@ -207,7 +207,7 @@ impl Liveness {
         // After a timeout a client calls another member, which may be lost for good. Only the call
         // after that must be served.
         let election = self.pace.election_timeout;
-        let has_waited = |it: &GivenUp| {
+        let has_waited = |it: &UnansweredCalls| {
             it.since + election * 10 < at && it.calls >= GIVEN_UP_MIN && it.waited > election * 5
         };
         let waited = self.given_up.iter().filter(|(_, given_up)| has_waited(given_up));
@@ -217,7 +217,8 @@ impl Liveness {
         let states: Vec<_> = quorum.iter().map(|id| (id, self.applied.get(id))).collect();
         let differ = |a: Option<&(u64, Option<u64>)>, b: Option<&(u64, Option<u64>)>| {
             let (Some((a, a_digest)), Some((b, b_digest))) = (a, b) else { return false };
-            a != b || a_digest.is_some() && b_digest.is_some() && a_digest != b_digest
+            let has_both_digests = a_digest.is_some() && b_digest.is_some();
+            a != b || (has_both_digests && a_digest != b_digest)
         };
         match states.windows(2).find(|pair| differ(pair[0].1, pair[1].1)) {
             Some(pair) => {

@@ -36,8 +36,8 @@ const BOOTSTRAP_TERM: u64 = 1;
 pub struct Raft {
     logs: Logs,
     leaders: BTreeMap<Term, MemberId>,
-    /// For each index and term: the entry, and the term of the previous one if known.
-    entries: BTreeMap<(u64, u64), (Entry, Option<u64>)>,
+    /// The first entry that any member has written with each index and term.
+    entries: BTreeMap<(u64, u64), WrittenEntry>,
     /// For each request: the terms for which it was proposed.
     proposed: BTreeMap<RequestId, BTreeSet<u64>>,
     /// The committed entry at each index.
@@ -49,13 +49,20 @@ pub struct Raft {
     /// The last reported term of each member.
     terms: BTreeMap<MemberId, u64>,
     /// The last committed entry that each running member received.
-    handed: BTreeMap<MemberId, u64>,
-    groups: Groups,
+    last_delivered: BTreeMap<MemberId, u64>,
+    configurations: Configurations,
+}
+
+#[derive(Debug)]
+struct WrittenEntry {
+    entry: Entry,
+    /// The term of the previous entry in that log, if it is known.
+    term_before: Option<u64>,
 }
 
 /// The voters: the newest configuration and the previous one, which may still decide.
 #[derive(Debug, Default)]
-struct Groups {
+struct Configurations {
     newest: ConfState,
     before: ConfState,
     /// The entry of the newest configuration.
@@ -90,7 +97,7 @@ impl ConfState {
     }
 }
 
-impl Groups {
+impl Configurations {
     /// The configuration of a starting member counts only if none is known: other members may still
     /// use the one before the newest change.
     fn start(&mut self, state: &raftpb::ConfState, index: u64) {
@@ -147,13 +154,13 @@ impl Observer for Raft {
         self.logs.follow(seen);
         match seen {
             Observation::Started { member, log, stored, .. } => {
-                self.handed.insert(*member, stored.index.0);
-                self.groups.start(&log.metadata.conf_state, log.metadata.index.0);
-                self.groups.start(&stored.conf_state, stored.index.0);
-                self.forget_unheard(*member, log.hard_state.term);
+                self.last_delivered.insert(*member, stored.index.0);
+                self.configurations.start(&log.metadata.conf_state, log.metadata.index.0);
+                self.configurations.start(&stored.conf_state, stored.index.0);
+                self.forget_unsent_entries(*member, log.hard_state.term);
             }
             Observation::Installed { member, metadata } => {
-                self.handed.insert(*member, metadata.index.0);
+                self.last_delivered.insert(*member, metadata.index.0);
             }
             _ => {}
         }
@@ -167,6 +174,8 @@ impl Raft {
         if leader != member {
             return Err(format!("term {term} has two leaders: {leader} and {member}"));
         }
+        // By log matching, a log with the last entry committed before this term has all earlier
+        // ones.
         let Some((_, index)) = self.last_of_term.range(..term.0).next_back() else {
             return Ok(());
         };
@@ -180,8 +189,8 @@ impl Raft {
 
     /// A sole voter leads before its term is on disk, and sends nothing until it is. If a crash
     /// loses the term, no other member has seen its entries, and the term may begin again.
-    fn forget_unheard(&mut self, member: MemberId, kept: Term) {
-        if self.groups.newest.voters.iter().ne([&member.get()]) {
+    fn forget_unsent_entries(&mut self, member: MemberId, kept: Term) {
+        if self.configurations.newest.voters.iter().ne([&member.get()]) {
             return;
         }
         let leaders = &self.leaders;
@@ -211,16 +220,17 @@ impl Raft {
                     snapshot.map(|term| term.0).or(self.logs.of(member).accepted.term(index - 1))
                 }
             };
-            self.check_kept(member, entry)?;
+            self.check_committed_not_replaced(member, entry)?;
             self.check_change(member, entry, entries)?;
             if !self.entries.contains_key(&(index, term)) {
                 self.check_proposed(entry)?;
             }
             let known = self.entries.entry((index, term));
-            let known = known.or_insert_with(|| (entry.clone(), term_before));
-            let is_same_before =
-                known.1.is_none() || term_before.is_none() || known.1 == term_before;
-            if known.0 != *entry || !is_same_before {
+            let known = known.or_insert_with(|| WrittenEntry { entry: entry.clone(), term_before });
+            let is_same_before = known.term_before.is_none()
+                || term_before.is_none()
+                || known.term_before == term_before;
+            if known.entry != *entry || !is_same_before {
                 return Err(format!(
                     "entry {index} of term {term} on member {member} differs from another's"
                 ));
@@ -280,7 +290,11 @@ impl Raft {
     /// it learns that it was deposed, and a slow follower writes what it received. Those replace it
     /// only on a member that does not know of the commit and cannot have been in its quorum,
     /// because its log ends in an earlier term.
-    fn check_kept(&mut self, member: MemberId, entry: &Entry) -> Result<(), String> {
+    fn check_committed_not_replaced(
+        &mut self,
+        member: MemberId,
+        entry: &Entry,
+    ) -> Result<(), String> {
         let Some(committed) = self.committed.get(&entry.index.0) else { return Ok(()) };
         let index = entry.index;
         let old = committed.term;
@@ -288,10 +302,10 @@ impl Raft {
         let log = &self.logs.of(member).accepted;
         let committed_in = self.last_of_term.iter().find(|(_, last)| **last >= index.0);
         let is_earlier = |term: u64| committed_in.is_some_and(|(it, _)| term < *it);
-        let handed = self.handed.get(&member).copied().unwrap_or(0);
-        let is_known = log.snapshot_index().max(handed) >= index.0;
-        let is_counted = log.term(index.0) == Some(old.0) && !is_earlier(log.last_term());
-        if committed == entry || (is_earlier(new.0) && !is_known && !is_counted) {
+        let last_delivered = self.last_delivered.get(&member).copied().unwrap_or(0);
+        let is_known = log.snapshot_index().max(last_delivered) >= index.0;
+        let may_be_in_quorum = log.term(index.0) == Some(old.0) && !is_earlier(log.last_term());
+        if committed == entry || (is_earlier(new.0) && !is_known && !may_be_in_quorum) {
             return Ok(());
         }
         Err(format!("member {member} replaces committed entry {index} of term {old} by term {new}"))
@@ -300,7 +314,7 @@ impl Raft {
     fn check_committed(&mut self, member: MemberId, entries: &[Entry]) -> Result<(), String> {
         for entry in entries {
             let index = entry.index.0;
-            let last = self.handed.entry(member).or_insert(index - 1);
+            let last = self.last_delivered.entry(member).or_insert(index - 1);
             if index != *last + 1 {
                 return Err(format!("member {member} commits entry {index} after {last}"));
             }
@@ -321,7 +335,7 @@ impl Raft {
         let committed_in = self.terms.get(&member).copied().unwrap_or(0).max(last.term.0);
         self.last_of_term.insert(committed_in, last.index.0);
         for entry in entries {
-            self.groups.apply_entry(entry);
+            self.configurations.apply_entry(entry);
             self.committed.insert(entry.index.0, entry.clone());
         }
         Ok(())
@@ -341,11 +355,14 @@ impl Raft {
                     || log.forgotten.as_ref().is_some_and(|disk| disk.has(index, term))
             })
         };
-        if self.groups.newest.has_quorum(has) || self.groups.before.has_quorum(has) {
+        // A change takes effect when a member applies it, so a leader may still count by the
+        // previous configuration.
+        if self.configurations.newest.has_quorum(has) || self.configurations.before.has_quorum(has)
+        {
             return Ok(());
         }
         let durable: Vec<u64> = self.logs.ids().map(|id| id.0).filter(|id| has(*id)).collect();
-        let voters = &self.groups.newest.voters;
+        let voters = &self.configurations.newest.voters;
         Err(format!(
             "member {member} has entry {index} of term {term} committed, durable on {durable:x?} \
              of voters {voters:x?}"

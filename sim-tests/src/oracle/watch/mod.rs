@@ -42,7 +42,7 @@ pub(super) fn review(history: &History, start: Model, earliest: &mut Earliest) {
     for watched in &history.watched {
         let stream = streams.entry(watched.stream).or_default();
         let mut arrival = watched.at;
-        let truth = Truths { model: &model, compactions: &compactions, now: Time(watched.at) };
+        let truth = GroundTruth { model: &model, compactions: &compactions, now: Time(watched.at) };
         let checked = match &watched.what {
             Traffic::Request(request) => {
                 stream.request(request);
@@ -60,7 +60,7 @@ pub(super) fn review(history: &History, start: Model, earliest: &mut Earliest) {
 
 /// The ground truth.
 #[derive(Clone, Copy)]
-struct Truths<'a> {
+struct GroundTruth<'a> {
     /// The model after all changes.
     model: &'a Model,
     compactions: &'a Compactions,
@@ -71,7 +71,7 @@ struct Truths<'a> {
 /// Revisions that were compacted, or may have been, each with the earliest time of that.
 type Compactions = BTreeMap<i64, Time>;
 
-impl Truths<'_> {
+impl GroundTruth<'_> {
     /// Whether a compaction to one of these revisions may have happened by now.
     fn is_compacted(&self, revisions: impl RangeBounds<i64>) -> bool {
         self.compactions.range(revisions).any(|(_, at)| *at <= self.now)
@@ -158,7 +158,7 @@ impl Stream {
     /// Checks a response. If a wrong event came in an earlier fragment, `arrival` becomes its time.
     fn response(
         &mut self,
-        truths: Truths,
+        truths: GroundTruth,
         response: &pb::WatchResponse,
         arrival: &mut u64,
     ) -> Result<(), String> {
@@ -296,7 +296,7 @@ impl Watch {
 
     fn canceled(
         &mut self,
-        truths: Truths,
+        truths: GroundTruth,
         response: &pb::WatchResponse,
         cancels: &mut u32,
     ) -> Result<(), String> {
@@ -319,7 +319,7 @@ impl Watch {
 
     fn events(
         &mut self,
-        truths: Truths,
+        truths: GroundTruth,
         response: &pb::WatchResponse,
         revision: i64,
         arrival: &mut u64,
@@ -348,7 +348,7 @@ impl Watch {
     }
 
     /// Checks the complete events of one revision.
-    fn events_of(&mut self, truths: Truths, at: i64, sent: &[Event]) -> Result<(), String> {
+    fn events_of(&mut self, truths: GroundTruth, at: i64, sent: &[Event]) -> Result<(), String> {
         let truth = truths.model;
         let start = self.request.start_revision;
         if at < start {
@@ -369,7 +369,7 @@ impl Watch {
         let is_all = |due: &[Event]| due.len() == sent.len() && due.iter().zip(sent).all(is_same);
         // A compaction to this revision keeps only the last change of each key, as in etcd.
         let may_lack_some = truths.is_compacted(at..=at);
-        let is_right = is_all(&due) || may_lack_some && is_all(&last_changes(&due));
+        let is_right = is_all(&due) || (may_lack_some && is_all(&last_changes(&due)));
         if !is_right {
             return Err(format!("revision {at} came as {sent:?}, should be {due:?}"));
         }
@@ -379,7 +379,7 @@ impl Watch {
     }
 
     /// Checks the previous value. It may be missing if the previous revision is compacted.
-    fn prev_kv(&self, truths: Truths, at: i64, event: &Event) -> Result<(), String> {
+    fn prev_kv(&self, truths: GroundTruth, at: i64, event: &Event) -> Result<(), String> {
         let Some(prev) = &event.prev_kv else {
             return self.missing_prev_kv(truths, at, event);
         };
@@ -391,7 +391,7 @@ impl Watch {
         Err(format!("revision {at} came with a wrong prev_kv: it is {prev:?}, should be {due:?}"))
     }
 
-    fn missing_prev_kv(&self, truths: Truths, at: i64, event: &Event) -> Result<(), String> {
+    fn missing_prev_kv(&self, truths: GroundTruth, at: i64, event: &Event) -> Result<(), String> {
         let Some(kv) = &event.kv else { return Ok(()) };
         // etcd sends none for a key that its revision has created, even if it has deleted it first.
         let is_new = event.r#type() == EventType::Put && kv.create_revision == kv.mod_revision;

@@ -366,7 +366,7 @@ fn choose(
         let count = alike.entry((event.kind, word)).or_default();
         *count += 1;
         let is_enough = *count > ALIKE_MAX && event.kind != Kind::Auth;
-        is_needed(*place) || !is_enough && (event.kind != Kind::Minor || named(event) >= CENTRAL)
+        is_needed(*place) || (!is_enough && (event.kind != Kind::Minor || named(event) >= CENTRAL))
     });
     places.truncate(EVENTS_MAX);
     places.sort_unstable();

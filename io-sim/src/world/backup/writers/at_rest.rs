@@ -17,7 +17,7 @@ use crate::world::node::Node;
 const RETENTION_MAX: Duration = Duration::from_secs(20);
 
 /// The leader's timeline.
-struct Folder {
+struct LeaderTimeline {
     settings: Settings,
     catalog: Catalog,
     /// In order, with the times when they were stored.
@@ -66,13 +66,13 @@ impl Backups {
         let timeline = Timeline { id: leads.timeline, key: settings.key };
         let retention_ms = settings.retention.as_millis() as u64;
         let bucket_ms = EPOCH_MS + now / MILLISECOND;
-        let folder = Folder {
+        let folder = LeaderTimeline {
             settings,
             catalog: self.objects.catalog(timeline).map_err(|fault| fault.to_string())?,
             heartbeats: self.objects.heartbeats(timeline),
             cutoff_ms: self.time_of_day_ms(now, node).min(bucket_ms).saturating_sub(retention_ms),
         };
-        let is_complete = |span: &&Span| span.last().position.index >= leader.applied.0.get();
+        let is_complete = |span: &&Span| span.last().position.index >= leader.applied.index.get();
         let span = folder.catalog.spans.iter().find(is_complete);
         let span = span.ok_or("the newest state cannot be restored from the bucket")?;
         let local = leader.clock.local(now);
@@ -101,7 +101,7 @@ impl Backups {
     }
 }
 
-impl Folder {
+impl LeaderTimeline {
     fn is_old(&self, object: &Object) -> bool {
         object.stored_ms.max(object.name.last.time_ms) < self.cutoff_ms
     }

@@ -1,5 +1,5 @@
-//! Runs each member's backup machine against a bucket that is slow, fails, is away for a while,
-//! is full, loses or damages an object, or stores without saying so.
+//! Runs each member's state machine `Backup` against a bucket that is slow, fails, is away for a
+//! while, is full, loses or damages an object, or stores without saying so.
 //!
 //! ```text
 //!   job begins --delay--> it takes effect, even if its member is dead by now --delay--> answer
@@ -25,12 +25,12 @@ use super::bucket::{Access, Answer, BucketObservation, Objects};
 use super::forks::Forks;
 use super::single::{Directory, branch_request};
 use super::times::{Stretch, Times, has_fresh_heartbeat};
-use crate::world::checks::spin::Spin;
+use crate::world::checks::spin::BusyLoopDetector;
 use crate::world::driver::{Event, MILLISECOND, SECOND};
 use crate::world::factory::Factory;
 use crate::world::member_config::backup_settings;
 use crate::world::node::Node;
-use crate::world::operations::actors::{Action, Site};
+use crate::world::operations::actors::{Action, ActorContext};
 use crate::world::plan::{Plan, Setup, implied};
 use crate::world::queue::Class;
 use crate::world::rng::Rng;
@@ -69,7 +69,7 @@ pub(crate) struct RunningBackup {
     /// Whether its process is about to end.
     is_stopping: bool,
     times: Times,
-    spin: Spin,
+    spin: BusyLoopDetector,
 }
 
 impl RunningBackup {
@@ -83,7 +83,7 @@ impl RunningBackup {
             failures: (0, 0),
             is_stopping: false,
             times: Times::default(),
-            spin: Spin::default(),
+            spin: BusyLoopDetector::default(),
         }
     }
 }
@@ -194,7 +194,7 @@ impl Backups {
     /// Passes the changes and the role of a member's state on.
     pub(crate) fn show<F: Factory>(
         &mut self,
-        site: &mut Site<'_, F>,
+        site: &mut ActorContext<'_, F>,
         node: usize,
         mut changes: Vec<Change>,
         leads: Option<(Leadership, Owner)>,
@@ -236,7 +236,7 @@ impl Backups {
 
     pub(crate) fn step<F: Factory>(
         &mut self,
-        site: &mut Site<'_, F>,
+        site: &mut ActorContext<'_, F>,
         node: usize,
         boot: u64,
         event: BackupEvent,
@@ -276,7 +276,12 @@ impl Backups {
         MILLISECOND + rng.below(if is_slow { 3 * SECOND } else { DELAY_MAX })
     }
 
-    fn run_job<F: Factory>(&mut self, site: &mut Site<'_, F>, node: usize, job: Job) -> Done {
+    fn run_job<F: Factory>(
+        &mut self,
+        site: &mut ActorContext<'_, F>,
+        node: usize,
+        job: Job,
+    ) -> Done {
         let now = site.now;
         let worker = job.worker();
         let is_faulty = site.has_faults && worker != Worker::Backlog;
@@ -319,7 +324,7 @@ impl Backups {
         *failures = (now / SECOND, before + 1);
         if before == FAILURES_PER_SECOND_MAX {
             let how = "it makes no pause after failures of the bucket";
-            self.actions.push(Action::Spin(node, how.into()));
+            self.actions.push(Action::BusyLoop(node, how.into()));
         }
     }
 
@@ -349,7 +354,7 @@ impl Backups {
     }
 
     /// Begins or ends the quota, if that is due.
-    fn follow_quota<F: Factory>(&mut self, site: &Site<'_, F>) {
+    fn follow_quota<F: Factory>(&mut self, site: &ActorContext<'_, F>) {
         let (now, Some(quota)) = (site.now, &self.quota) else { return };
         self.objects.set_quota(quota.contains(&now));
         if now < quota.end {
@@ -384,7 +389,7 @@ impl Backups {
     /// Tells the machine the time, calls it, and executes its outputs.
     fn give<F: Factory>(
         &mut self,
-        site: &mut Site<'_, F>,
+        site: &mut ActorContext<'_, F>,
         node: usize,
         call: impl FnOnce(&mut RunningBackup, Time),
     ) {
@@ -428,7 +433,7 @@ impl Backups {
         }
         running.machine.check_invariants();
         let how = running.spin.end_turn(local, running.machine.poll_timeout(), 0);
-        self.actions.extend(how.map(|how| Action::Spin(node, how)));
+        self.actions.extend(how.map(|how| Action::BusyLoop(node, how)));
         running.armed = running.armed.filter(|at| *at > now);
         if let Some(wake) = running.machine.poll_timeout() {
             let at = site.nodes[node].clock.world(wake.at).max(now + 1);
@@ -443,7 +448,7 @@ impl Backups {
 
     fn execute<F: Factory>(
         &mut self,
-        site: &mut Site<'_, F>,
+        site: &mut ActorContext<'_, F>,
         node: usize,
         it: &mut RunningBackup,
         local: Time,
@@ -501,7 +506,7 @@ impl Backups {
     /// Shows the bucket at the end of a run, if a member writes backups, and after its forks.
     pub(crate) fn finish<F: Factory>(
         &mut self,
-        site: &mut Site<'_, F>,
+        site: &mut ActorContext<'_, F>,
         factory: &F,
         setup: &[Setup],
         applied: u64,

@@ -5,13 +5,13 @@ use quorate_core::backup::{Bucket as _, Input, Timeline};
 
 use super::Backups;
 use crate::world::factory::Factory;
-use crate::world::operations::actors::{Action, Site};
+use crate::world::operations::actors::{Action, ActorContext};
 
 impl Backups {
     /// Tells a member's machine that its process is about to end. Returns whether it has stopped.
     pub(crate) fn stop<F: Factory>(
         &mut self,
-        site: &mut Site<'_, F>,
+        site: &mut ActorContext<'_, F>,
         node: usize,
     ) -> (bool, Vec<Action>) {
         let Some(running) = &mut site.nodes[node].backup else { return (true, Vec::new()) };
@@ -27,7 +27,7 @@ impl Backups {
     }
 
     /// Checks that a leader leaves all its revisions in a bucket that has had no fault.
-    fn check_last_uploads<F: Factory>(&mut self, site: &Site<'_, F>, node: usize) {
+    fn check_last_uploads<F: Factory>(&mut self, site: &ActorContext<'_, F>, node: usize) {
         let member = &site.nodes[node];
         let (Some(running), Some(settings)) = (&member.backup, self.settings) else { return };
         let is_sound = running.failures.1 == 0 && self.chances[1] == 0 && self.quota.is_none();

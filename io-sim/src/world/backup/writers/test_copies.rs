@@ -3,7 +3,7 @@
 use quorate_core::backup::{Backup, Fault, Inventory, Owner, Settings, Timeline};
 
 use super::{Backups, EPOCH_MS};
-use crate::world::backup::single::{Directory, Single};
+use crate::world::backup::single::{Directory, SingleMember};
 use crate::world::bucket::Objects;
 use crate::world::driver::MILLISECOND;
 use crate::world::factory::Factory;
@@ -37,7 +37,8 @@ impl Backups {
     ) -> Option<()> {
         let settings = Settings { seed: self.rng.bits(), ..self.settings? };
         let began_ms = EPOCH_MS + now / MILLISECOND - TICKS * TICK_MS;
-        let mut copy = Single::open(factory, directory, Some(Backup::new(settings)), began_ms)?;
+        let mut copy =
+            SingleMember::open(factory, directory, Some(Backup::new(settings)), began_ms)?;
         let facts = copy.view.as_ref()?.facts();
         let owner = Owner::new(&[], &["http://staging:2380".into()], &[], Some(facts));
         copy.backup.as_mut()?.set_owner(owner);

@@ -8,8 +8,9 @@
 //!                             onset
 //! ```
 //!
-//! The check of a member uses up its machines, so each one needs a replay, and the search bisects.
-//! A restart hides a difference from the twin, so each process of a member is searched by itself.
+//! The check of a member uses up its state machines, so each one needs a replay, and the search
+//! bisects. A restart hides a difference from the twin, so each process of a member is searched by
+//! itself.
 
 #[cfg(test)]
 mod tests;
@@ -25,7 +26,7 @@ use quorate_core::time::Duration;
 use crate::world::driver::{MILLISECOND, SECOND, World};
 use crate::world::engine::erased::{AnyFactory, AnyObserver, CoreFactory};
 use crate::world::factory::Factory;
-use crate::world::node::Machines;
+use crate::world::node::StateMachines;
 use crate::world::observe::Verdict;
 use crate::world::plan::Schedule;
 use crate::world::rng::{Purpose, Rng};
@@ -110,7 +111,8 @@ pub fn find_first_error<F: Factory>(
     search(schedule, &|| AnyFactory::new(factory()), failed_at, suspect)
 }
 
-/// Makes this crate compile the search for the machines of `core`, which other crates then share.
+/// Makes this crate compile the search for the state machines of `core`, which other crates then
+/// share.
 #[expect(dead_code, reason = "only its compilation matters")]
 static SEARCH_CORE: SearchFunction<CoreFactory> = search;
 
@@ -265,11 +267,13 @@ impl<F: Factory> Unobserved<F> {
             }
         }
         let result = self.violation.take().map_or(Ok(()), |violation| Err(violation.what));
-        self.nodes[node].machines.is_none().then_some(result)
+        self.nodes[node].state_machines.is_none().then_some(result)
     }
 
     fn check_all_invariants(&mut self, node: usize) {
-        let Some(Machines { mut replica, mut state, .. }) = self.nodes[node].machines.take() else {
+        let Some(StateMachines { mut replica, mut state, .. }) =
+            self.nodes[node].state_machines.take()
+        else {
             return;
         };
         let first = self.nodes[node].clock.local(self.now());

@@ -23,7 +23,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         copy.rest.is_copy = true;
         copy.rest.written = Some(BTreeSet::new());
         copy.rest.has_asked_for_alarm = self.rest.has_asked_for_alarm;
-        let mut followers = self.inside().filter(|node| Some(*node) != self.leader());
+        let mut followers = self.surviving_members().filter(|node| Some(*node) != self.leader());
         copy.rest.hears_of_older = Some(followers.any(|node| self.reports_older(node)));
         copy.phase = Phase::Idling(now);
         copy.lost = self.lost;

@@ -58,7 +58,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn check_each(&self, check: impl Fn(&Node<F>) -> Result<(), String>) -> Result<(), String> {
-        self.inside().map(|node| &self.nodes[node]).try_for_each(|member| {
+        self.surviving_members().map(|node| &self.nodes[node]).try_for_each(|member| {
             check(member).map_err(|what| format!("member {} {what}", member.id()))
         })
     }
@@ -153,7 +153,7 @@ fn check_store<F: Factory>(member: &Node<F>) -> Result<(), String> {
 
 /// A log has what the last cut has kept, and less than makes the next cut due.
 fn check_log<F: Factory>(member: &Node<F>) -> Result<(), String> {
-    if member.disk.log.last() > member.applied.0 {
+    if member.disk.log.last() > member.applied.index {
         return Err("has entries in its log that it never applies".into());
     }
     let Some(from) = member.cuts_log_from else { return Ok(()) };

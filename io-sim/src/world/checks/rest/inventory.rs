@@ -91,7 +91,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let written = self.rest.written.iter().flatten();
         let written = written.filter(|kind| has_final_history || *kind != "compaction");
         texts.insert("the new entries of the log".into(), written.cloned().collect());
-        for member in self.inside().map(|node| &self.nodes[node]) {
+        for member in self.surviving_members().map(|node| &self.nodes[node]) {
             let id = member.id();
             let store = member.disk.store.snapshot();
             let facts = member.view.iter().flat_map(|view| lasting_facts(view.facts()));
@@ -102,7 +102,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             // start compares their content with the records.
             for table in Table::ALL.into_iter().filter(|table| *table != Table::KeyMetadata) {
                 let has_history = matches!(table, Table::Key | Table::Meta);
-                if table == Table::Lease || has_history && !has_final_history {
+                let may_still_change = has_history && !has_final_history;
+                if table == Table::Lease || may_still_change {
                     continue;
                 }
                 let mut kept = store.rows_of(table);

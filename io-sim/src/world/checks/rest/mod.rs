@@ -5,6 +5,9 @@
 //!                                   '-- copy starts, idles ---'
 //! ```
 //!
+//! A duty is background work that no client asks for, such as a compaction or an upload. A cluster
+//! is at rest when it has none left.
+//!
 //! The operator's last requests would do much of that work for the cluster, so they come later.
 //! `duties` says what a cluster at rest looks like, and finds work that no member ever does. The
 //! comparison finds work that only a restart brings about, and whatever a restart loses.
@@ -37,8 +40,8 @@ const CHECK_EVERY: u64 = 500 * MILLISECOND;
 /// Time in which each follower has reported, and its leader has acted on that.
 const REPORTED_WITHIN: Duration = Duration::from_secs(2);
 
-/// The progress of the rest.
-pub(crate) struct Rest<F: Factory, O> {
+/// The progress of the check of an idle cluster.
+pub(crate) struct IdleCheck<F: Factory, O> {
     /// Whether the operator may tidy up.
     pub(crate) is_over: bool,
     /// Whether a client has asked to raise an alarm.
@@ -52,13 +55,13 @@ pub(crate) struct Rest<F: Factory, O> {
     check_at: u64,
     /// The kinds of the entries that were committed since the copy started.
     written: Option<BTreeSet<String>>,
-    fresh: Option<Fresh<F, O>>,
+    fresh: Option<RestartedCopy<F, O>>,
     /// The number of copies so far.
     copies: usize,
 }
 
 /// The copy of a cluster.
-struct Fresh<F: Factory, O> {
+struct RestartedCopy<F: Factory, O> {
     world: Box<World<F, O>>,
     /// The last entry that both clusters have.
     index: u64,
@@ -67,7 +70,7 @@ struct Fresh<F: Factory, O> {
     led_since: Option<u64>,
 }
 
-impl<F: Factory, O> Default for Rest<F, O> {
+impl<F: Factory, O> Default for IdleCheck<F, O> {
     fn default() -> Self {
         Self {
             is_over: false,
@@ -84,7 +87,7 @@ impl<F: Factory, O> Default for Rest<F, O> {
     }
 }
 
-impl<F: Factory, O> Rest<F, O> {
+impl<F: Factory, O> IdleCheck<F, O> {
     pub(crate) fn note_committed(&mut self, entries: &[Entry]) {
         if let Some(written) = &mut self.written {
             written.extend(entries.iter().filter_map(inventory::kind_of));
@@ -93,9 +96,10 @@ impl<F: Factory, O> Rest<F, O> {
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
-    /// Whether the rest is still to come. Machines that get no twins promise no duties either.
+    /// Whether this check is still to come. State machines that get no twins promise no duties
+    /// either.
     pub(crate) fn awaits_rest(&self) -> bool {
-        let mut running = self.nodes.iter().filter_map(|member| member.machines.as_ref());
+        let mut running = self.nodes.iter().filter_map(|member| member.state_machines.as_ref());
         !self.rest.is_over
             && running.any(|both| self.factory.memory(&both.replica, &both.state).is_some())
     }
@@ -166,10 +170,14 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.check_duties().map_err(|what| format!("nobody calls, but {what}"))?;
         self.check_usage()?;
         self.note(None, || String::from("! a fresh copy starts"));
-        let index = self.inside().map(|node| self.nodes[node].applied.0.get()).max().unwrap_or(0);
+        let index = self
+            .surviving_members()
+            .map(|node| self.nodes[node].applied.index.get())
+            .max()
+            .unwrap_or(0);
         let world = self.fresh_copy().into();
         let leader = self.leader();
-        self.rest.fresh = Some(Fresh { world, index, leader, led_since: None });
+        self.rest.fresh = Some(RestartedCopy { world, index, leader, led_since: None });
         self.rest.copies += 1;
         self.rest.quiet_since = now;
         self.rest.written = Some(BTreeSet::new());
@@ -177,7 +185,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Runs the copy up to the present, and ends the rest if both clusters are equal.
-    fn idle_beside(&mut self, mut fresh: Fresh<F, O>) -> Result<(), String> {
+    fn idle_beside(&mut self, mut fresh: RestartedCopy<F, O>) -> Result<(), String> {
         let now = self.now();
         if let Err(Violation { verdict, oracle, what }) = fresh.world.run_caught(now) {
             self.object(verdict, oracle, format!("in a fresh copy of the cluster, {what}"));
@@ -204,7 +212,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Returns the word by which a report counts the result.
-    fn compare_with(&mut self, fresh: &mut Fresh<F, O>) -> Result<&'static str, String> {
+    fn compare_with(&mut self, fresh: &mut RestartedCopy<F, O>) -> Result<&'static str, String> {
         let copy = &mut fresh.world;
         copy.check_duties().map_err(|what| format!("in a fresh copy of the cluster, {what}"))?;
         self.check_duties().map_err(|what| format!("nobody calls, but {what}"))?;

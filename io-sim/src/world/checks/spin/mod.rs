@@ -1,10 +1,13 @@
-//! The oracle `spin`: a machine that never comes to rest is a failure, not a run without end.
+//! The oracle `spin`: a state machine in a busy loop fails the run, instead of making it endless.
+//!
+//! In a turn, a state machine takes its inputs and timers. The drain then polls all its outputs. It
+//! rests when no timer is due soon. A cause is a client's message or a timer.
 //!
 //! | A member | Bound |
 //! |---|---|
 //! | never ends a drain | it has answered more than all its queues can hold |
 //! | has a timer that is due again and again | it has had more turns than it can have work |
-//! | keeps its other machine or a peer busy | a chain of turns is longer than its causes explain |
+//! | keeps its other state machine or a peer busy | its causes explain no chain of so many turns |
 //! | answers each input with several | there are more outputs than their causes explain |
 //!
 //! The bounds follow from the amount of work, so none depends on the speed of a member. A call that
@@ -20,23 +23,24 @@ use crate::world::observe::{Observer, Verdict};
 /// A drain can at most answer all requests and reads that wait. Its frames and messages are bound
 /// by far smaller windows.
 const DRAIN_OUTPUTS_MAX: u64 = (PENDING_REQUESTS_MAX + PENDING_READS_MAX) as u64;
-/// A machine rests if its next timer is at least so far away. No periodic timer is faster.
+/// A state machine rests if its next timer is at least so far away. No periodic timer is faster.
 const REST_MIN: Duration = Duration::from_micros(100);
 /// Turns without rest that have no output. A turn takes 5 us or more, so twenty fit in before a
-/// timer, and each of a machine's timers may then be due once in vain.
+/// timer, and each of a state machine's timers may then be due once in vain.
 const IDLE_TURNS_MAX: u64 = 100;
 /// Turns without rest: each waiting request may have a deadline of its own.
 const BUSY_TURNS_MAX: u64 = PENDING_REQUESTS_MAX as u64;
-/// Turns of an entry: both machines and the disks of a follower and its leader, in both directions.
+/// Turns of an entry: both state machines and the disks of a follower and its leader, in both
+/// directions.
 const TURNS_PER_CAUSE: u64 = 8;
 /// Outputs of an entry on each member: a few in each of those turns, and a frame for each watcher.
 const OUTPUTS_PER_CAUSE: u64 = 64;
 /// The start of a cluster counts as so many causes.
 const FIRST_CAUSES: u64 = 128;
 
-/// Watches the turns of one machine.
+/// Watches the turns of one state machine.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Spin {
+pub(crate) struct BusyLoopDetector {
     /// Outputs of the present drain.
     outputs: u64,
     /// Turns since the last rest.
@@ -46,15 +50,15 @@ pub(crate) struct Spin {
     work: u64,
 }
 
-impl Spin {
+impl BusyLoopDetector {
     /// Counts an output. Returns false if the drain must be given up.
     pub(crate) fn count_output(&mut self) -> bool {
         self.outputs += 1;
         self.outputs <= DRAIN_OUTPUTS_MAX
     }
 
-    /// Ends a turn at `now`, and says how the machine spins, if it does. `work` is the number of
-    /// turns that the machine may need without any output.
+    /// Ends a turn at `now`, and says how the state machine spins, if it does. `work` is the number
+    /// of turns that the state machine may need without any output.
     pub(crate) fn end_turn(&mut self, now: Time, wake: Option<Wake>, work: u64) -> Option<String> {
         let outputs = std::mem::take(&mut self.outputs);
         if outputs > DRAIN_OUTPUTS_MAX {
@@ -76,13 +80,13 @@ impl Spin {
 /// Each cause adds about one entry. A chain of turns, each of which takes an output of the one
 /// before, is longest if a member catches up on all these entries one by one.
 #[derive(Default)]
-pub(crate) struct Flood {
+pub(crate) struct MessageStormDetector {
     pub(crate) causes: u64,
     pub(crate) outputs: u64,
 }
 
-impl Flood {
-    /// Says how a machine spins whose turn is number `depth` of a chain, if it does.
+impl MessageStormDetector {
+    /// Says how a state machine spins whose turn is number `depth` of a chain, if it does.
     pub(crate) fn check(&self, depth: u64, machines: usize) -> Option<&'static str> {
         let causes = FIRST_CAUSES + self.causes;
         if depth > TURNS_PER_CAUSE * causes {
@@ -94,8 +98,8 @@ impl Flood {
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
-    /// Ends the run, because one of a member's machines spins in that way.
-    pub(crate) fn object_to_spin(&mut self, node: usize, machine: &str, how: &str) {
+    /// Ends the run, because one of a member's state machines spins in that way.
+    pub(crate) fn report_busy_loop(&mut self, node: usize, machine: &str, how: &str) {
         let what = format!("the {machine} of member {} {how}", self.nodes[node].id());
         self.object(Verdict::Liveness, "spin", what);
     }

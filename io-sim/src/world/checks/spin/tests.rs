@@ -170,7 +170,7 @@ fn growing_exchange_of_messages_is_a_failure() {
 
 #[test]
 fn catching_up_may_take_a_turn_for_each_step() {
-    let mut spin = Spin::default();
+    let mut spin = BusyLoopDetector::default();
     let due = Some(Wake { at: Time::ZERO, timer: "catch-up" });
     let turns = (0..).take_while(|_| spin.end_turn(Time::ZERO, due, 5_000).is_none()).count();
     assert_eq!(turns as u64, 1 + 5_000 + IDLE_TURNS_MAX);

@@ -12,14 +12,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use super::meant::Meant;
+use super::meant::ExpectedDifferences;
 
 /// Characters that a message shows before and after the first difference.
 const CONTEXT_CHARS: usize = 50;
 
 /// Checks that the value of a running member and that of its twin differ only as they are meant to.
 pub(super) fn compare(
-    meant: &mut Meant,
+    expected: &mut ExpectedDifferences,
     name: &str,
     running: &dyn Debug,
     twin: &dyn Debug,
@@ -31,7 +31,7 @@ pub(super) fn compare(
     let [running, twin] = texts.each_ref().map(|text| split(name, text));
     // A field that one side lacks has a parent that differs.
     for (path, a) in &running {
-        if let Some(b) = twin.get(path).filter(|b| *b != a && !meant.excuses(path)) {
+        if let Some(b) = twin.get(path).filter(|b| *b != a && !expected.excuses(path)) {
             return Err(describe(path, a, b));
         }
     }
@@ -160,7 +160,8 @@ mod tests {
     #[test]
     fn the_place_of_a_difference_stays_in_a_long_text() {
         let list = |odd| Vec::from_iter((0..1_000).map(|n| if n == 500 { odd } else { 1 }));
-        let what = compare(&mut Meant::default(), "list", &list(7), &list(8)).unwrap_err();
+        let what =
+            compare(&mut ExpectedDifferences::default(), "list", &list(7), &list(8)).unwrap_err();
         assert!(what.contains("1, 7, 1") && what.contains("1, 8, 1") && what.len() < 200, "{what}");
     }
 }

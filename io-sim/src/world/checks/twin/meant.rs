@@ -1,4 +1,5 @@
-//! The differences between a running member and its twin that are meant.
+//! The expected differences between a running member and its twin, which is the same member
+//! freshly started from its disk.
 //!
 //! A line is the full path of a field, and covers the fields inside it, too. With `.*` it covers
 //! only those: the field's own keys and length must then be equal.
@@ -7,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-const MEANT: &[&str] = &[
+const EXPECTED: &[&str] = &[
     // Settings of one start.
     "state.config.boot",
     "state.config.newcomers_need_snapshot",
@@ -95,23 +96,23 @@ const MEANT: &[&str] = &[
     "replica.node.node.log",
 ];
 
-/// The lines that have excused a difference so far.
+/// The lines of [`EXPECTED`] that have matched a difference so far.
 #[derive(Default)]
-pub(super) struct Meant {
+pub(super) struct ExpectedDifferences {
     needed: BTreeSet<&'static str>,
 }
 
-impl Meant {
+impl ExpectedDifferences {
     /// Whether the field of this path may differ.
     pub(super) fn excuses(&mut self, path: &str) -> bool {
-        let line = MEANT.iter().find(|line| covers(line, path));
+        let line = EXPECTED.iter().find(|line| covers(line, path));
         self.needed.extend(line);
         line.is_some()
     }
 
     /// The lines that have excused nothing.
     pub(super) fn unneeded(&self) -> Vec<&'static str> {
-        MEANT.iter().copied().filter(|line| !self.needed.contains(line)).collect()
+        EXPECTED.iter().copied().filter(|line| !self.needed.contains(line)).collect()
     }
 }
 
@@ -136,10 +137,10 @@ mod tests {
 
     #[test]
     fn a_line_is_unneeded_until_it_excuses_a_difference() {
-        let mut meant = Meant::default();
-        assert!(!meant.excuses("state.config.name"));
-        assert_eq!(meant.unneeded(), MEANT);
-        assert!(meant.excuses(MEANT[0]));
-        assert_eq!(meant.unneeded(), MEANT[1..]);
+        let mut expected = ExpectedDifferences::default();
+        assert!(!expected.excuses("state.config.name"));
+        assert_eq!(expected.unneeded(), EXPECTED);
+        assert!(expected.excuses(EXPECTED[0]));
+        assert_eq!(expected.unneeded(), EXPECTED[1..]);
     }
 }

@@ -1,5 +1,5 @@
 //! A restart changes nothing: a running member is compared with a twin that opens a copy of its
-//! disk.
+//! disk. The twin is thus what the member would be after a restart.
 //!
 //! ```text
 //!   running member --.                        .--> what they believe and hold   (fields.rs)
@@ -9,19 +9,19 @@
 //!
 //! A member that has forgotten a duty or kept something, and a twin that has lost a fact, then
 //! differ. The check knows no feature: it compares every field that `Debug` shows, and repeats the
-//! newest input of every kind. `meant.rs` lists the differences that are meant. The replicas
+//! newest input of every kind. `meant.rs` lists the expected differences. The replicas
 //! are also compared by what they do among scripted peers (`scripts.rs`).
 //!
-//! Machines cannot be copied, so the check takes those that the run needs no longer: of a member
-//! that is about to stop at a quiet moment, and at the end. It therefore changes no run.
+//! State machines cannot be copied, so the check takes those that the run needs no longer: of a
+//! member that is about to stop at a quiet moment, and at the end. It therefore changes no run.
 
 mod fields;
+mod isolated;
 mod meant;
 mod pair;
 mod peers;
 mod replicas;
 mod scripts;
-mod stand;
 #[cfg(test)]
 mod tests;
 
@@ -37,14 +37,14 @@ use quorate_core::time::Duration;
 use super::liveness_checks::longest_lease_time;
 use crate::world::driver::{MILLISECOND, World};
 use crate::world::factory::Factory;
-use crate::world::node::Machines;
+use crate::world::node::StateMachines;
 use crate::world::observe::{Observer, Verdict};
 use crate::world::plan::Setup;
 use crate::world::rng::{Purpose, Rng};
 use crate::world::shell_observation::ShellObservation;
-use meant::Meant;
+use isolated::IsolatedMember;
+use meant::ExpectedDifferences;
 use pair::Pair;
-use stand::Stand;
 
 /// Maximum number of twins before the end of a run, and at its end.
 const TWINS_MAX: usize = 2;
@@ -59,7 +59,7 @@ pub(crate) struct Twins {
     /// For each machine, in its present run.
     inputs: Vec<Inputs>,
     opened: usize,
-    meant: Meant,
+    expected: ExpectedDifferences,
 }
 
 /// The inputs of a member that its twin gets, too.
@@ -210,7 +210,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             return;
         }
         let member = &mut self.nodes[node];
-        let is_settled = |it: &mut Machines<F>| {
+        let is_settled = |it: &mut StateMachines<F>| {
             let applied = self.factory.snapshot_metadata(&it.state);
             // A member without an entry of a leader has its beliefs from peers, which a twin lacks.
             self.factory.memory(&it.replica, &it.state).is_some()
@@ -222,19 +222,24 @@ impl<F: Factory, O: Observer> World<F, O> {
         if self.violation.is_some() || !member.is_quiet() || has_failed {
             return;
         }
-        let Some(machines) = member.machines.take_if(is_settled) else { return };
+        let Some(state_machines) = member.state_machines.take_if(is_settled) else { return };
         self.twins.opened += 1;
         self.begin_step(node);
         self.count_fired("twin");
-        if let Err(what) = self.try_twin(node, machines, rng) {
+        if let Err(what) = self.try_twin(node, state_machines, rng) {
             let what = format!("member {} and its twin differ {what}", self.nodes[node].id());
             self.object(Verdict::Correctness, "twin", what);
         }
-        let unneeded = self.twins.meant.unneeded();
+        let unneeded = self.twins.expected.unneeded();
         self.tell_shell(&ShellObservation::TwinCompared { unneeded: &unneeded });
     }
 
-    fn try_twin(&mut self, node: usize, running: Machines<F>, rng: &mut Rng) -> Result<(), String> {
+    fn try_twin(
+        &mut self,
+        node: usize,
+        running: StateMachines<F>,
+        rng: &mut Rng,
+    ) -> Result<(), String> {
         let factory = &*self.factory;
         let member = &self.nodes[node];
         let inputs = std::mem::take(self.twins.inputs_of(node));
@@ -258,17 +263,19 @@ impl<F: Factory, O: Observer> World<F, O> {
         // A member that finds damage does not store the entries that it has just applied.
         let is_fenced = member.view.as_ref().is_some_and(|view| view.facts().is_fenced);
         let is_behind = is_fenced && stored.index < factory.snapshot_metadata(&running.state).index;
-        let stand = |replica, state, view| Stand::new(factory, replica, state, store.clone(), view);
+        let isolated = |replica, state, view| {
+            IsolatedMember::new(factory, replica, state, store.clone(), view)
+        };
         let sides = [
-            stand(running.replica, running.state, member.view.clone()),
-            stand(replica, state, None),
+            isolated(running.replica, running.state, member.view.clone()),
+            isolated(replica, state, None),
         ];
         let shape = &self.plan.shape;
         let longest_wait = longest_lease_time(shape) + 2 * shape.auto_compact_ms * MILLISECOND;
         let mut pair = Pair::new(sides, config, now, stored, member.role);
-        let meant = &mut self.twins.meant;
+        let expected = &mut self.twins.expected;
         pair.begin(&inputs)?;
-        pair.repair(&inputs, meant)?;
+        pair.repair(&inputs, expected)?;
         if rng.below(2) == 0 {
             pair.elect()?;
         }
@@ -278,12 +285,12 @@ impl<F: Factory, O: Observer> World<F, O> {
             pair.pass(ANNOUNCED_WITHIN)?;
         }
         pair.rest(rng.below(2) as usize, Duration::from_nanos(longest_wait))?;
-        pair.compare_memory(meant)?;
-        pair.compare_service(&inputs, meant)?;
+        pair.compare_memory(expected)?;
+        pair.compare_service(&inputs, expected)?;
         if is_behind || inputs.knows_from_leader {
             return Ok(());
         }
-        replicas::compare(pair, &member.config, log_end, &inputs.of_replica, meant, rng)
+        replicas::compare(pair, &member.config, log_end, &inputs.of_replica, expected, rng)
     }
 }
 

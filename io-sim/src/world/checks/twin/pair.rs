@@ -17,8 +17,8 @@ use quorate_core::{Machine as _, Role};
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::peer::Report;
 
-use super::meant::Meant;
-use super::stand::{Effects, Stand};
+use super::isolated::{Effects, IsolatedMember};
+use super::meant::ExpectedDifferences;
 use super::{Inputs, fields};
 use crate::world::factory::Factory;
 
@@ -31,7 +31,7 @@ const NAMES: [&str; 2] = ["the running member", "the twin"];
 
 /// The running member, and then its twin.
 pub(super) struct Pair<'a, F: Factory> {
-    sides: [Stand<'a, F>; 2],
+    sides: [IsolatedMember<'a, F>; 2],
     config: Config,
     opened_at: Time,
     now: Time,
@@ -45,7 +45,7 @@ pub(super) struct Pair<'a, F: Factory> {
 
 impl<'a, F: Factory> Pair<'a, F> {
     pub(super) fn new(
-        sides: [Stand<'a, F>; 2],
+        sides: [IsolatedMember<'a, F>; 2],
         config: Config,
         now: Time,
         stored: SnapshotMetadata,
@@ -75,13 +75,17 @@ impl<'a, F: Factory> Pair<'a, F> {
     }
 
     /// Repairs both if they are fenced, because a fenced member puts off most of its work.
-    pub(super) fn repair(&mut self, inputs: &Inputs, meant: &mut Meant) -> Result<(), String> {
-        if !self.sides.iter().all(Stand::is_fenced) {
+    pub(super) fn repair(
+        &mut self,
+        inputs: &Inputs,
+        expected: &mut ExpectedDifferences,
+    ) -> Result<(), String> {
+        if !self.sides.iter().all(IsolatedMember::is_fenced) {
             return Ok(());
         }
         self.rest(0, Duration::ZERO)?;
         let [running, twin] = &self.sides;
-        fields::compare(meant, "effects", &running.effects, &twin.effects)?;
+        fields::compare(expected, "effects", &running.effects, &twin.effects)?;
         self.last = running.factory.snapshot_metadata(&running.state).index;
         self.sides.iter_mut().for_each(|side| side.repair(self.now));
         self.begin_term(inputs)
@@ -224,20 +228,20 @@ impl<'a, F: Factory> Pair<'a, F> {
     }
 
     /// Compares what both have published and sent, their rows, and all fields of their states.
-    pub(super) fn compare_memory(&self, meant: &mut Meant) -> Result<(), String> {
+    pub(super) fn compare_memory(&self, expected: &mut ExpectedDifferences) -> Result<(), String> {
         let [a, b] = &self.sides;
-        fields::compare(meant, "effects", &a.effects, &b.effects)?;
+        fields::compare(expected, "effects", &a.effects, &b.effects)?;
         let [a, b] = [a, b].map(|it| it.view.as_ref());
-        fields::compare(meant, "view", &a, &b)?;
+        fields::compare(expected, "view", &a, &b)?;
         let [a, b] = [a, b].map(|it| it.map(|view| view.kv().hash_stored()));
-        fields::compare(meant, "rows", &a, &b)?;
+        fields::compare(expected, "rows", &a, &b)?;
         let [a, b] = self.sides.each_ref().map(|it| it.factory.memory(&it.replica, &it.state));
         let (Some([_, state]), Some([_, twin_state])) = (a, b) else { return Ok(()) };
-        fields::compare(meant, "state", state, twin_state)
+        fields::compare(expected, "state", state, twin_state)
     }
 
     /// Returns both sides, and their time.
-    pub(super) fn finish(self) -> ([Stand<'a, F>; 2], Time) {
+    pub(super) fn finish(self) -> ([IsolatedMember<'a, F>; 2], Time) {
         (self.sides, self.now)
     }
 
@@ -245,7 +249,7 @@ impl<'a, F: Factory> Pair<'a, F> {
     pub(super) fn compare_service(
         &mut self,
         inputs: &Inputs,
-        meant: &mut Meant,
+        expected: &mut ExpectedDifferences,
     ) -> Result<(), String> {
         self.writer = None;
         for (number, call) in (0..).zip(inputs.newest.iter().filter(|it| is_call(it))) {
@@ -256,7 +260,7 @@ impl<'a, F: Factory> Pair<'a, F> {
             self.sides.iter_mut().for_each(|side| side.effects = Effects::default());
             self.give_both(&call);
             while self.answer(0) || self.answer(1) {}
-            fields::compare(meant, "service", &self.sides[0].effects, &self.sides[1].effects)?;
+            fields::compare(expected, "service", &self.sides[0].effects, &self.sides[1].effects)?;
         }
         self.sides.iter().for_each(|side| side.factory.check_state(&side.state));
         Ok(())

@@ -11,10 +11,10 @@ use quorate_core::time::Time;
 use quorate_proto::raftpb::MessageType;
 
 use super::fields;
-use super::meant::Meant;
+use super::isolated::IsolatedMember;
+use super::meant::ExpectedDifferences;
 use super::pair::Pair;
 use super::peers::Peers;
-use super::stand::Stand;
 use crate::world::factory::Factory;
 use crate::world::rng::Rng;
 
@@ -41,7 +41,7 @@ pub(super) fn compare<F: Factory>(
     config: &Config,
     log: LogContents,
     surroundings: &[ReplicaInput],
-    meant: &mut Meant,
+    expected: &mut ExpectedDifferences,
     rng: &mut Rng,
 ) -> Result<(), String> {
     let (mut sides, now) = pair.finish();
@@ -49,17 +49,17 @@ pub(super) fn compare<F: Factory>(
         return Ok(());
     };
     let now = now + ISOLATED_ELECTIONS * config.election_timeout + config.heartbeat_interval;
-    let [Stand { factory, replica, state, .. }, twin] = sides;
+    let [IsolatedMember { factory, replica, state, .. }, twin] = sides;
     let mut peers = Peers::new(factory, config, [replica, twin.replica], log, now);
-    let compare_fields = |peers: &Peers<'_, F>, meant: &mut Meant| {
+    let compare_fields = |peers: &Peers<'_, F>, expected: &mut ExpectedDifferences| {
         let memory = peers.replicas().map(|replica| factory.memory(replica, &state));
         let [Some([running, _]), Some([twin, _])] = memory else { return Ok(()) };
-        fields::compare(meant, "replica", running, twin)
+        fields::compare(expected, "replica", running, twin)
     };
     if let Some(twin_sent) = twin_sent {
-        fields::compare(meant, "campaign", &sent, &twin_sent)?;
+        fields::compare(expected, "campaign", &sent, &twin_sent)?;
         peers.end_campaigns();
-        compare_fields(&peers, meant)?;
+        compare_fields(&peers, expected)?;
     }
     peers.form_cluster();
     peers.open_twin()?;
@@ -74,7 +74,7 @@ pub(super) fn compare<F: Factory>(
         }
         peers.open_twin()?;
         peers.settle(surroundings);
-        compare_fields(&peers, meant).map_err(|what| format!("after {name}, {what}"))?;
+        compare_fields(&peers, expected).map_err(|what| format!("after {name}, {what}"))?;
     }
     Ok(())
 }
@@ -82,11 +82,11 @@ pub(super) fn compare<F: Factory>(
 /// Returns the messages of a replica that is cut off. Returns `None` if its log grows meanwhile: a
 /// sole voter begins a term with each start, and a leader appends what it held during a handover.
 fn isolate<F: Factory>(
-    side: &mut Stand<'_, F>,
+    side: &mut IsolatedMember<'_, F>,
     config: &Config,
     from: Time,
 ) -> Option<BTreeSet<Sent>> {
-    let Stand { factory, replica, .. } = side;
+    let IsolatedMember { factory, replica, .. } = side;
     let settled = from + ELECTION_TIMEOUTS * config.election_timeout;
     let mut now = from;
     let mut sent = BTreeSet::new();

@@ -134,18 +134,18 @@ pub(super) enum Action {
 
 /// The values that members have claimed in this run.
 #[derive(Clone, Debug, Default)]
-struct Agreed {
+struct ClaimedValues {
     values: Rc<BTreeMap<Subject, u64>>,
     fingerprint: u64,
 }
 
-impl Hash for Agreed {
+impl Hash for ClaimedValues {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.fingerprint.hash(hasher);
     }
 }
 
-impl Agreed {
+impl ClaimedValues {
     fn claim(&mut self, member: u64, (subject, value): (Subject, u64)) -> Result<(), Violation> {
         let what = match (self.values.get(&subject), subject) {
             (Some(agreed), _) if *agreed == value => return Ok(()),
@@ -187,7 +187,7 @@ pub(super) struct World {
     /// The timers that have fired in this stage.
     ticks: u8,
     faults: u8,
-    agreed: Agreed,
+    agreed: ClaimedValues,
     has_crashed: bool,
     has_installed: bool,
 }

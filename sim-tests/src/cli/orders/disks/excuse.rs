@@ -34,7 +34,7 @@ pub(super) fn end_of(log: &LogContents) -> (u64, u64) {
 }
 
 /// The promises on a lost disk, and whether their member can know of the loss.
-pub(super) struct Forgotten {
+pub(super) struct LostPromises {
     hard_state: HardState,
     log_end: (u64, u64),
     /// The last index of the old copy, unless the disk is empty.
@@ -43,7 +43,7 @@ pub(super) struct Forgotten {
     pub(super) excuse: Option<Excuse>,
 }
 
-impl Forgotten {
+impl LostPromises {
     pub(super) fn new(lost: &LogContents, copy: Option<&LogContents>) -> Self {
         let hard_state = lost.hard_state;
         let log_end = end_of(lost);
@@ -69,7 +69,8 @@ impl Forgotten {
         let is_forbidden = match message.r#type() {
             MessageType::MsgVote => is_behind || message.term == term,
             MessageType::MsgVoteResp => {
-                is_behind || message.term == term && ![0, message.to].contains(&vote)
+                let has_voted_for_other = ![0, message.to].contains(&vote);
+                is_behind || (message.term == term && has_voted_for_other)
             }
             _ => false,
         };

@@ -17,7 +17,7 @@ use quorate_proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 use quorate_proto::raftpb::MessageType;
 use quorate_sim_tests::failure::Found;
 
-use super::excuse::{Excuse, Forgotten, end_of};
+use super::excuse::{Excuse, LostPromises, end_of};
 use super::host::{Directory, Host};
 use crate::cli::orders::ids::{MEMBERS, id_of, number_of, slot};
 use crate::cli::orders::member::describe;
@@ -51,7 +51,7 @@ pub(super) struct World {
     broken: Vec<[u64; 2]>,
     /// The states of each directory after the empty one, up to the present one.
     copies: [Vec<Directory>; 3],
-    forgotten: [Option<Forgotten>; 3],
+    forgotten: [Option<LostPromises>; 3],
     led_terms: BTreeSet<Term>,
     committed: BTreeMap<LogIndex, Entry>,
     /// For each step: its member, and the number of earlier states that its directory had.
@@ -151,7 +151,7 @@ impl World {
                 && kept.is_none_or(|log| !log.entries.contains(entry))
                 && InternalRaftRequest::decode(entry.data.clone()).is_ok_and(|it| it.put.is_some())
         });
-        self.forgotten[slot(member)] = Some(Forgotten::new(lost, kept));
+        self.forgotten[slot(member)] = Some(LostPromises::new(lost, kept));
         self.hosts[slot(member)].replace(copy.unwrap_or_default());
         self.hosts.iter_mut().for_each(|host| _ = host.greeted_by.remove(&member));
         for delivery in std::mem::take(&mut self.network) {
@@ -264,7 +264,7 @@ impl World {
             }
         };
         if is_heard && has_data {
-            self.forgotten[slot(to)].iter_mut().for_each(Forgotten::note_peer_with_data);
+            self.forgotten[slot(to)].iter_mut().for_each(LostPromises::note_peer_with_data);
         }
     }
 

@@ -198,7 +198,7 @@ impl Asker {
         self.check.insert(HistoryCheck::new(opened, self.now)).observe(Arc::new(facts));
     }
 
-    /// Gives an input to the machine that runs.
+    /// Gives an input to the state machine that runs.
     fn handle(&mut self, input: StartInput) {
         match (&mut self.start, &mut self.check, input) {
             (Some(start), _, input) => start.handle(self.now, input),
@@ -250,7 +250,7 @@ impl Asker {
         config.has_served = has_served;
         config.bootstrap = if is_founder { peers.clone() } else { Vec::new() };
         let opened = Opened::of(&config, &LogContents::default(), HistoryId::default(), peers);
-        // The machine measures from its own start, so equal decisions lead to one state.
+        // The state machine measures from its own start, so equal decisions lead to one state.
         self.now = Time::ZERO;
         self.check = Some(HistoryCheck::new(opened, self.now));
     }

@@ -17,7 +17,7 @@ const CALM_ROUNDS: u8 = 2;
 /// The history of a cluster that was founded a second time.
 const FOUNDED_AGAIN: (u64, u64) = (FOUNDED.0, FOUNDED.1 + 1);
 
-/// The truth about a member and its peers, which the machines have to find out.
+/// The truth about a member and its peers, which the state machines have to find out.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct Case {
     disk: Disk,
@@ -122,7 +122,7 @@ impl World {
             Effect::Founded => {
                 self.has_founded = true;
                 let is_known =
-                    |it: &PeerState| it.answers_with_data || case.has_grown() && it.has_greeted;
+                    |it: &PeerState| it.answers_with_data || (case.has_grown() && it.has_greeted);
                 let is_new = matches!(case.disk, Disk::Empty { is_new: true, .. });
                 require(is_new && !self.peers.iter().any(is_known), || {
                     "the member founds a cluster, although it knows of a running one".into()
@@ -160,11 +160,11 @@ pub(super) enum Action {
 
 /// The model of a member's start.
 #[derive(Default)]
-pub(super) struct Starts {
+pub(super) struct StartModel {
     memo: Memo<Asker>,
 }
 
-impl Starts {
+impl StartModel {
     /// Notes an action in the world, and returns the member's part of it.
     fn step(&self, world: &mut World, action: Action) -> Option<Step> {
         match action {
@@ -208,7 +208,7 @@ impl Starts {
     }
 }
 
-impl Model for Starts {
+impl Model for StartModel {
     type State = World;
     type Action = Action;
 

@@ -23,7 +23,7 @@ enum Record {
 
 /// The records that a member would read at its next start.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Kept {
+struct ReadableRecords {
     /// Positions at which the log may begin, oldest first; entries before the first are deleted.
     snapshots: Vec<SnapshotMetadata>,
     hard_state: HardState,
@@ -33,7 +33,7 @@ struct Kept {
 /// The log's part of the disk.
 #[derive(Default)]
 pub struct Log {
-    durable: Kept,
+    durable: ReadableRecords,
     pending: VecDeque<Record>,
     /// Number of records ever made durable or lost.
     settled: u64,
@@ -185,7 +185,7 @@ impl Log {
     }
 }
 
-impl Kept {
+impl ReadableRecords {
     fn take(&mut self, record: Record) -> Option<(SnapshotMetadata, Content)> {
         match record {
             Record::Entry(entry) => self.append(entry),

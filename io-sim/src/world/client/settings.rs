@@ -1,6 +1,6 @@
-//! The libraries of clients, and their ways to the members.
+//! The settings of simulated clients: the library that each uses, and its route to the members.
 //!
-//! | Client's number | Way |
+//! | Client's number | Route |
 //! |---|---|
 //! | 0, 3, 6, ... | one endpoint for each call |
 //! | 1, 7, ... | a gateway, which tells an unfit member that another one serves |
@@ -30,9 +30,9 @@ pub(super) enum Route {
     AllEndpoints,
 }
 
-/// One client's library, and its way to the members.
+/// One client's library, and its route to the members.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Habits {
+pub(super) struct ClientSettings {
     pub(super) library: Library,
     pub(super) route: Route,
     pub(super) from: Option<SocketAddr>,
@@ -40,7 +40,7 @@ pub(super) struct Habits {
     pub(super) tells_deadlines: bool,
 }
 
-impl Habits {
+impl ClientSettings {
     pub(super) fn of(client: usize, setup: &[Setup]) -> Self {
         let route = [Route::OneEndpoint, Route::Balancer, Route::AllEndpoints][client % 3];
         if !setup.contains(&Setup::MixedClients {}) {

@@ -16,7 +16,7 @@ use crate::world::observe::Outcome;
 use crate::world::table::Content;
 
 /// One side of a comparison.
-pub(super) struct Stand<'a, F: Factory> {
+pub(super) struct IsolatedMember<'a, F: Factory> {
     pub(super) factory: &'a F,
     pub(super) replica: F::Replica,
     pub(super) state: F::State,
@@ -39,7 +39,7 @@ pub(super) struct Effects {
     pub(super) has_halted: bool,
 }
 
-impl<'a, F: Factory> Stand<'a, F> {
+impl<'a, F: Factory> IsolatedMember<'a, F> {
     pub(super) fn new(
         factory: &'a F,
         replica: F::Replica,
