@@ -68,7 +68,7 @@ pub(super) struct Backlog {
     /// After an upload has failed: the time of the next one.
     retry_at: Option<Time>,
     has_given_up: bool,
-    /// The newest segment that was dropped since the machine last looked.
+    /// The newest segment that was dropped since the state machine last looked.
     pub(super) dropped: Option<Name>,
     pub(super) events: Vec<Event>,
 }
@@ -248,7 +248,7 @@ impl Backlog {
         self.is_disk_busy = false;
     }
 
-    /// The machine wakes at `wake`. `may_upload`: it would begin an upload that is due.
+    /// The state machine wakes at `wake`. `may_upload`: it would begin an upload that is due.
     pub(super) fn check_invariants(
         &self,
         now: Time,
@@ -260,7 +260,7 @@ impl Backlog {
         assert_eq!(self.dropped, None, "a dropped segment is not noted as a gap");
         assert_eq!(self.events, [], "events of the backlog are not reported");
         assert!(
-            self.is_disk_busy || self.has_searched && self.discards.is_empty(),
+            self.is_disk_busy || (self.has_searched && self.discards.is_empty()),
             "the disk is idle, but is not searched, or keeps {:?}",
             self.discards
         );
@@ -281,7 +281,7 @@ impl Backlog {
         assert!(bytes - newest.bytes <= MEMORY_MAX * segment_bytes, "memory holds {held:?}");
         let may_wait = !is_urgent && bytes <= MEMORY_AIM * segment_bytes;
         assert!(
-            self.is_disk_busy || self.has_given_up || may_wait && wake <= oldest.cut_at + LATE,
+            self.is_disk_busy || self.has_given_up || (may_wait && wake <= oldest.cut_at + LATE),
             "the disk is idle, and the timer is at {wake}, but memory holds {held:?}"
         );
         let Held { name, body, since, cut_at, .. } = newest;

@@ -10,7 +10,7 @@ use super::bucket::{BucketRead, Fault, Object};
 use super::change::Body;
 use super::merge;
 use super::name::{Kind, Name, Point, Position};
-use super::restore::{Goal, Route};
+use super::restore::{Route, TargetBounds};
 
 /// A base with all its parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,23 +104,23 @@ impl Span {
 
     /// The objects that lead from one of its bases to the target.
     pub fn route(&self, base: &Base, target: Target) -> Route {
-        self.route_to(base, Goal { target, from: 0, until: u64::MAX })
+        self.route_to(base, TargetBounds { target, from: 0, until: u64::MAX })
     }
 
-    pub(super) fn route_to(&self, base: &Base, goal: Goal) -> Route {
+    pub(super) fn route_to(&self, base: &Base, bounds: TargetBounds) -> Route {
         let index = base.point.position.index;
         let later = self
             .segments
             .iter()
-            .filter(|segment| segment.name.index() > index && index < goal.until);
+            .filter(|segment| segment.name.index() > index && index < bounds.until);
         let mut segments = Vec::new();
         for segment in later {
             segments.push(*segment);
-            if !goal.admits(segment.name.last) || segment.name.index() >= goal.until {
+            if !bounds.admits(segment.name.last) || segment.name.index() >= bounds.until {
                 break;
             }
         }
-        Route { base: base.clone(), segments, goal }
+        Route { base: base.clone(), segments, bounds }
     }
 }
 
@@ -132,7 +132,7 @@ impl Catalog {
         let bases = complete_bases(&objects, &mut faults);
         let mut starts: Vec<&Object> = objects.iter().collect();
         starts.sort_by_key(|object| object.name.after());
-        let mut walk = Walk { bucket, objects: &objects, starts, faults };
+        let mut walk = SegmentWalker { bucket, objects: &objects, starts, faults };
         let mut spans: Vec<Span> = Vec::new();
         let mut ends: BTreeMap<Position, usize> = BTreeMap::new();
         for base in bases {
@@ -282,7 +282,7 @@ fn complete_bases(objects: &[Object], faults: &mut Vec<Fault>) -> Vec<Base> {
 }
 
 /// Follows segments from one position to the next.
-struct Walk<'a> {
+struct SegmentWalker<'a> {
     bucket: &'a dyn BucketRead,
     objects: &'a [Object],
     /// The objects, by the position before their first entry, and then by their last.
@@ -290,7 +290,7 @@ struct Walk<'a> {
     faults: Vec<Fault>,
 }
 
-impl Walk<'_> {
+impl SegmentWalker<'_> {
     /// The shortest segment that begins at this position.
     fn starting_at(&self, at: Position) -> Option<Object> {
         let earlier = self.starts.partition_point(|object| object.name.after() < Some(at));

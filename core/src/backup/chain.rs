@@ -1,4 +1,4 @@
-//! A leader's care for its timeline: a sound base must lead to its segments.
+//! Keeps a leader's timeline restorable: an undamaged base must lead to its segments without a gap.
 //!
 //! ```text
 //!   elected --> Unknown --survey--> Whole --weight, age, damage or command--> new base
@@ -6,8 +6,12 @@
 //!                                      '--new base--> Whole
 //! ```
 //!
-//! Between bases it runs surveys and their tasks. Those go on while uploads fail, because a bucket
-//! that is full takes no upload before something is deleted.
+//! A *base* is a full copy of the store, and a *segment* has the changes of consecutive entries. A
+//! *survey* lists the bucket, and plans *tasks* that read, merge or delete objects. The *weight* of
+//! segments is their size plus a charge for each request: the cost of restoring from them.
+//!
+//! Between bases the leader runs surveys and their tasks. Those go on while uploads fail, because a
+//! bucket that is full takes no upload before something is deleted.
 //!
 //! Invariant: while the coverage is whole, a base is stored after the segments that lead to it.
 //! Readers take segments that are missing before such a base for lost ones.
@@ -20,7 +24,7 @@ use super::bucket::Fault;
 use super::interface::{Event, Settings};
 use super::job::{Upkeep, UpkeepOutcome};
 use super::name::{Name, Point, Timeline};
-use super::survey::{self, Findings, Uploads};
+use super::survey::{self, SurveyReport, Uploads};
 use super::tasks::{Task, Tasks};
 use crate::storage::StateRead;
 use crate::time::{Duration, Time};
@@ -40,7 +44,9 @@ const REQUEST_PART: u64 = 256;
 /// Whether a base leads to this leader's segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Coverage {
+    /// No survey has told yet.
     Unknown,
+    /// No base does: there is none, or a gap follows it.
     Broken,
     /// It was whole, and then the bucket lost an object.
     Lost,
@@ -48,7 +54,7 @@ enum Coverage {
 }
 
 /// The next thing to do.
-pub(super) enum Step {
+pub(super) enum UpkeepStep {
     Work(Upkeep),
     TakeSnapshot,
 }
@@ -63,7 +69,7 @@ pub(super) struct Chain {
     whole_at: Time,
     /// This member's segments have no gap after this entry, so a base must be at least as new. A
     /// survey must wait until the bucket has it.
-    sound_from: u64,
+    gapless_from: u64,
     /// The end of this member's last upload.
     pub(super) uploaded: Option<Point>,
     /// The oldest point of the present span, and the number of spans.
@@ -97,7 +103,7 @@ impl Chain {
             timeline,
             coverage: Coverage::Unknown,
             whole_at: now,
-            sound_from: index,
+            gapless_from: index,
             uploaded: None,
             first: None,
             spans: 0,
@@ -124,7 +130,7 @@ impl Chain {
     /// Entries up to `index` may be missing in the bucket.
     pub(super) fn on_gap(&mut self, since: Time, index: u64) {
         self.drop_waiting_base();
-        self.sound_from = self.sound_from.max(index);
+        self.gapless_from = self.gapless_from.max(index);
         if core::mem::replace(&mut self.coverage, Coverage::Broken) == Coverage::Whole {
             self.whole_at = since;
         }
@@ -157,7 +163,7 @@ impl Chain {
 
     /// The newest point that a survey must find. A base after a gap may be ahead of the uploads.
     fn surveyed(&self) -> Option<Point> {
-        self.uploaded.max(self.base).filter(|point| point.position.index >= self.sound_from)
+        self.uploaded.max(self.base).filter(|point| point.position.index >= self.gapless_from)
     }
 
     /// Whether a base has begun, and waits for the segments that lead to it.
@@ -197,7 +203,7 @@ impl Chain {
     }
 
     /// `is_failing`: uploads fail, so no base begins.
-    pub(super) fn poll(&mut self, now: Time, is_failing: bool) -> Option<Step> {
+    pub(super) fn poll(&mut self, now: Time, is_failing: bool) -> Option<UpkeepStep> {
         if is_failing {
             self.drop_waiting_base();
         }
@@ -206,23 +212,24 @@ impl Chain {
         }
         if let Some(writer) = self.writer.clone() {
             let bytes_aim = self.settings.segment_bytes;
-            return Some(Step::Work(Upkeep::Part { writer, bytes_aim }));
+            return Some(UpkeepStep::Work(Upkeep::Part { writer, bytes_aim }));
         }
-        // Any other base waits: a cluster that writes one after the other must delete old ones.
+        // Only a base that mends a gap goes before tasks. Otherwise a busy cluster, for which a
+        // base is always due, would never delete old objects.
         let is_base_urgent = self.is_broken() && !is_failing && !self.has_base_failed;
         if !is_base_urgent {
             if let Some(task) = self.tasks.poll().or_else(|| self.tasks.poll_sample(now)) {
-                return Some(Step::Work(Upkeep::Task(task)));
+                return Some(UpkeepStep::Work(Upkeep::Task(task)));
             }
             if self.survey_at(is_failing).is_some_and(|at| at <= now) {
                 let uploaded = self.surveyed().map(|point| point.position);
                 let survey = self.tasks.survey(now, self.settings, self.timeline, uploaded);
-                return Some(Step::Work(Upkeep::Survey(survey.into())));
+                return Some(UpkeepStep::Work(Upkeep::Survey(survey.into())));
             }
         }
         // If the snapshot is of no use, another one is asked for then.
         self.pause_until = now + RETRY;
-        Some(Step::TakeSnapshot)
+        Some(UpkeepStep::TakeSnapshot)
     }
 
     /// Begins a base at `point`, if one is due and can be there. Returns whether it does.
@@ -237,7 +244,7 @@ impl Chain {
             return false;
         }
         // The store still lags behind the last gap.
-        if point.position.index < self.sound_from {
+        if point.position.index < self.gapless_from {
             return false;
         }
         let follows_gap = self.coverage == Coverage::Broken;
@@ -263,7 +270,7 @@ impl Chain {
                     self.is_base_wanted = true;
                 }
             }
-            UpkeepOutcome::Survey(Ok(findings)) => self.on_survey(now, findings),
+            UpkeepOutcome::Survey(Ok(report)) => self.on_survey(now, report),
             UpkeepOutcome::Survey(Err(fault)) if fault.object().is_some() => {
                 self.tasks.unreadable.push(fault);
             }
@@ -290,9 +297,9 @@ impl Chain {
         }
     }
 
-    /// The machine wakes at `wake`. `is_idle`: it would begin work that is due.
+    /// The state machine wakes at `wake`. `is_idle`: it would begin work that is due.
     pub(super) fn check_invariants(&self, now: Time, wake: Time, is_idle: bool, is_failing: bool) {
-        let Self { coverage, writer, survey_at, pause_until, sound_from, base, .. } = self;
+        let Self { coverage, writer, survey_at, pause_until, gapless_from, base, .. } = self;
         self.tasks.check_invariants(now, &self.settings);
         assert_eq!(self.events, [], "events of the timeline are not reported");
         assert!(
@@ -306,13 +313,14 @@ impl Chain {
         };
         assert!(
             is_covered
-                && base.is_none_or(|base| base.position.index <= *sound_from)
+                && base.is_none_or(|base| base.position.index <= *gapless_from)
                 && writer.as_ref().is_none_or(|writer| !writer.is_finished())
                 && self.failures < FAILURES_MAX,
             "the coverage and the bases disagree: {self:?}"
         );
         let awaits_upload = *coverage == Coverage::Unknown && self.surveyed().is_none();
-        let needs_base = *coverage != Coverage::Unknown && self.is_base_wanted || self.is_broken();
+        let is_base_wanted = *coverage != Coverage::Unknown && self.is_base_wanted;
+        let needs_base = is_base_wanted || self.is_broken();
         let work = [
             ("the next part of a base", writer.as_ref().map(|_| now)),
             ("a base", (needs_base && !is_failing).then_some(now)),
@@ -345,7 +353,7 @@ impl Chain {
             "a base has overtaken its segments: {self:?}"
         );
         // After another gap, this base no longer leads to the newest segments.
-        if point.position.index < self.sound_from {
+        if point.position.index < self.gapless_from {
             self.writer = None;
             return;
         }
@@ -359,7 +367,7 @@ impl Chain {
         }
         self.writer = None;
         self.coverage = Coverage::Whole;
-        self.sound_from = point.position.index;
+        self.gapless_from = point.position.index;
         self.base = Some(point);
         self.base_bytes = stored_bytes;
         self.segments_weight = 0;
@@ -368,21 +376,21 @@ impl Chain {
         self.survey_at = self.survey_at.min(now + PAUSE);
     }
 
-    fn on_survey(&mut self, now: Time, mut findings: Findings) {
+    fn on_survey(&mut self, now: Time, mut report: SurveyReport) {
         self.failures = 0;
         self.has_base_failed = false;
         let interval = survey::interval(&self.settings);
-        let is_behind = findings.is_partial && findings.tasks.iter().any(Task::reduces);
+        let is_behind = report.is_partial && report.tasks.iter().any(Task::reduces);
         self.survey_at = now + if is_behind { interval.min(PAUSE) } else { interval };
-        self.spans = if findings.is_partial { 1 } else { findings.spans };
-        self.tasks.on_survey(now, &mut findings);
-        let ahead = Duration::from_millis(findings.ahead_ms);
+        self.spans = if report.is_partial { 1 } else { report.spans };
+        self.tasks.on_survey(now, &mut report);
+        let ahead = Duration::from_millis(report.ahead_ms);
         self.events.extend((ahead > SKEW_MAX).then_some(Event::ClockBehind(ahead)));
         // A gap has come meanwhile.
         if self.is_broken() {
             return;
         }
-        match findings.own {
+        match report.own {
             Uploads::None => {}
             Uploads::In(own) => {
                 self.coverage = Coverage::Whole;
@@ -392,13 +400,13 @@ impl Chain {
                 self.base_stored_ms = own.base_stored_ms;
                 self.is_base_wanted |= own.needs_base;
             }
-            Uploads::Stranded => self.on_stranded(now, &findings),
+            Uploads::WithoutBase => self.on_uploads_without_base(now, &report),
         }
     }
 
-    fn on_stranded(&mut self, now: Time, findings: &Findings) {
+    fn on_uploads_without_base(&mut self, now: Time, report: &SurveyReport) {
         let was_whole = self.coverage == Coverage::Whole;
-        let has_earlier_span = findings.spans > 0 && !findings.is_partial;
+        let has_earlier_span = report.spans > 0 && !report.is_partial;
         if was_whole || has_earlier_span {
             let why = "no base in the bucket leads to the newest changes".into();
             self.events.push(Event::Gap { why });

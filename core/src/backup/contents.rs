@@ -20,7 +20,7 @@ use super::heartbeat::{self, Heartbeat, HeartbeatName};
 use super::name::Point;
 use super::owner::Owner;
 use super::periods::HEARTBEAT_INTERVAL;
-use super::restore::{Goal, Route};
+use super::restore::{Route, TargetBounds};
 use crate::schema::origin::Origin;
 
 /// The time after a heartbeat in which the next one was not yet overdue, in milliseconds.
@@ -226,7 +226,7 @@ impl Contents {
         let found = found.ok_or(NotFound::Uncovered)?;
         let is_after = |from: &Point| match wanted {
             Wanted::Revision(revision) => revision > from.revision,
-            _ => found.route.goal.until > from.position.index,
+            _ => found.route.bounds.until > from.position.index,
         };
         if let Some(from) = self.mixed_from().filter(is_after) {
             return Err(NotFound::Mixed(from));
@@ -365,7 +365,7 @@ fn ends(span: &Span, after: u64) -> impl Iterator<Item = Point> {
 
 fn route_to_entry(span: &Span, index: u64) -> Option<Route> {
     let base = span.bases.iter().rfind(|base| base.point.position.index <= index)?;
-    (index <= span.last().position.index).then(|| span.route_to(base, Goal::entry(index)))
+    (index <= span.last().position.index).then(|| span.route_to(base, TargetBounds::entry(index)))
 }
 
 impl Period {
@@ -403,12 +403,12 @@ impl Period {
         let from = self.first.position.index;
         let last = self.last.position.index;
         let until = if time_ms > self.last.time_ms { self.until.max(last) } else { last };
-        let goal = Goal { target: Target::Time(time_ms), from, until };
-        let Some(span) = catalog.spans.iter().rfind(|span| goal.admits(span.first())) else {
+        let bounds = TargetBounds { target: Target::Time(time_ms), from, until };
+        let Some(span) = catalog.spans.iter().rfind(|span| bounds.admits(span.first())) else {
             return Ok(None);
         };
         let passed =
-            span.segments.iter().take_while(|segment| goal.admits(segment.name.last)).count();
+            span.segments.iter().take_while(|segment| bounds.admits(segment.name.last)).count();
         let mut point =
             span.segments[..passed].last().map_or(span.first(), |segment| segment.name.last);
         let Some(next) = span.segments.get(passed).filter(|_| point.position.index < until) else {
@@ -432,7 +432,7 @@ impl Period {
             next.name.index() > self.own_until && before.max(from) < last.min(self.own_until);
         let uncertain_between = is_uncertain.then_some((point, self.last));
         let later = body.changes.iter().filter(|change| change.index > before).map(Change::point);
-        point = later.take_while(|later| goal.admits(*later)).last().unwrap_or(point);
+        point = later.take_while(|later| bounds.admits(*later)).last().unwrap_or(point);
         Ok(Some(PastState { span, point, uncertain_between }))
     }
 }

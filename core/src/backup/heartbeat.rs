@@ -79,7 +79,7 @@ pub struct Heartbeat {
 
 /// The body of a heartbeat. A point is its index, digest, revision and time.
 #[derive(Clone, PartialEq, Message)]
-struct Stored {
+struct HeartbeatBody {
     #[prost(fixed64, repeated, tag = "1")]
     first: Vec<u64>,
     #[prost(fixed64, repeated, tag = "2")]
@@ -153,7 +153,7 @@ impl Heartbeat {
         let numbers = |Point { position, revision, time_ms }| {
             [position.index, position.digest, revision.cast_unsigned(), time_ms].into()
         };
-        let stored = Stored {
+        let stored = HeartbeatBody {
             first: numbers(self.first),
             last: numbers(self.last),
             origin: Some(self.origin),
@@ -175,8 +175,16 @@ impl Heartbeat {
             Some(Point { position, revision, time_ms })
         };
         Ok(bucket.get_heartbeat(&name)?.and_then(|bytes| {
-            let Stored { first, last, origin, damaged, term_before, renames, uploaded, owner } =
-                Stored::decode(bytes).ok()?;
+            let HeartbeatBody {
+                first,
+                last,
+                origin,
+                damaged,
+                term_before,
+                renames,
+                uploaded,
+                owner,
+            } = HeartbeatBody::decode(bytes).ok()?;
             let damaged =
                 damaged.iter().take(NAMED_MAX).filter_map(|path| Name::parse(path)).collect();
             let first = point(first)?;

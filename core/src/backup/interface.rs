@@ -1,4 +1,4 @@
-//! The inputs and outputs of the [machine](super::Backup).
+//! The inputs and outputs of the [state machine](super::Backup).
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -28,7 +28,7 @@ pub struct Settings {
     pub seed: u64,
 }
 
-/// An event for the machine.
+/// An event for the state machine.
 pub enum Input {
     /// Like [`Backup::handle_news`](super::Backup::handle_news), for a shell that knows only the
     /// timeline and no time of day. The backup then has no heartbeats.

@@ -13,8 +13,8 @@ use super::bucket::{Bucket, Fault, Object};
 use super::change::Body;
 use super::heartbeat::{Heartbeat, HeartbeatName};
 use super::name::Name;
-use super::periods::{Check, Searched};
-use super::survey::{Findings, Survey};
+use super::periods::{SearchResult, WriterSearch};
+use super::survey::{Survey, SurveyReport};
 use super::tasks::Task;
 
 /// A worker has at most one job, and must not wait for the others.
@@ -39,7 +39,7 @@ pub(super) enum Work {
     Upload(Name, Option<Arc<Body>>),
     /// Writes a heartbeat, and then deletes an earlier name of it.
     Heartbeat(Box<Heartbeat>, Option<HeartbeatName>),
-    Check(Check),
+    WriterSearch(WriterSearch),
     FindBacklog,
     Save(Name, Arc<Body>),
     Discard(Vec<Name>),
@@ -61,7 +61,7 @@ pub(super) enum Outcome {
         deleted: Option<Result<(), Fault>>,
     },
     /// The result for the writer of this heartbeat.
-    Checked(HeartbeatName, Searched),
+    WritersSearched(HeartbeatName, SearchResult),
     Found(Result<Vec<Object>, Fault>),
     Saved(Name, Result<u64, Fault>),
     Discarded,
@@ -70,7 +70,7 @@ pub(super) enum Outcome {
 
 pub(super) enum UpkeepOutcome {
     Part(Result<BaseWriter, Fault>),
-    Survey(Result<Findings, Fault>),
+    Survey(Result<SurveyReport, Fault>),
     Task(Task, Result<Vec<Fault>, Fault>),
 }
 
@@ -78,7 +78,7 @@ impl Job {
     /// The worker that must run it.
     pub const fn worker(&self) -> Worker {
         match self.0 {
-            Work::Upload(..) | Work::Heartbeat(..) | Work::Check(_) => Worker::Uploads,
+            Work::Upload(..) | Work::Heartbeat(..) | Work::WriterSearch(_) => Worker::Uploads,
             Work::FindBacklog | Work::Save(..) | Work::Discard(_) => Worker::Backlog,
             Work::Upkeep(..) => Worker::Upkeep,
         }
@@ -98,7 +98,7 @@ impl Job {
             Work::Heartbeat(heartbeat, _) => {
                 Outcome::Heartbeat { name: heartbeat.name, written: Err(fault), deleted: None }
             }
-            Work::Check(check) => Outcome::Checked(check.own, Err(fault)),
+            Work::WriterSearch(search) => Outcome::WritersSearched(search.own, Err(fault)),
             Work::FindBacklog => Outcome::Found(Err(fault)),
             Work::Save(name, _) => Outcome::Saved(*name, Err(fault)),
             Work::Discard(_) => Outcome::Discarded,
@@ -127,7 +127,7 @@ impl Job {
                 let deleted = obsolete.map(|name| bucket.delete_heartbeats(&[name]));
                 Outcome::Heartbeat { name: heartbeat.name, written, deleted }
             }
-            Work::Check(check) => Outcome::Checked(check.own, check.run(bucket)),
+            Work::WriterSearch(search) => Outcome::WritersSearched(search.own, search.run(bucket)),
             Work::FindBacklog => Outcome::Found(backlog.list(None)),
             Work::Save(name, body) => {
                 Outcome::Saved(name, backlog.put(&name, &body.encode_to_vec()))

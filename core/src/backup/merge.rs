@@ -28,7 +28,7 @@ pub(super) const LARGE_PART: u64 = 8;
 
 /// Consecutive segments of a span.
 #[derive(Clone, Debug)]
-pub(super) struct Run {
+pub(super) struct MergeRun {
     /// The end of the segment before them.
     pub(super) after: Position,
     pub(super) parts: Vec<Name>,
@@ -37,7 +37,7 @@ pub(super) struct Run {
 
 /// A merged segment whose parts are still there.
 #[derive(Clone, Debug)]
-pub(super) struct Replaced {
+pub(super) struct MergedSegment {
     pub(super) merged: Name,
     /// In order.
     pub(super) parts: Vec<Name>,
@@ -45,7 +45,7 @@ pub(super) struct Replaced {
 
 /// Finds the runs of a span after entry `from` that will not grow any more. `terms` has the
 /// entries at which leaders began, in order.
-pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) -> Vec<Run> {
+pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) -> Vec<MergeRun> {
     let parts_max = (segment_bytes / BYTES_PER_PART).max(4) as usize;
     let bytes_max = MERGED_SEGMENTS * segment_bytes;
     let mut runs = Vec::new();
@@ -59,7 +59,7 @@ pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) ->
         // A leader's first segment has earlier changes with its own times. Readers find it by name.
         let term = terms.get(terms.partition_point(|start| *start <= before.position.index));
         if term.is_some_and(|start| *start <= last.position.index) {
-            runs.push(Run { after, parts: core::mem::take(&mut parts), bytes_max });
+            runs.push(MergeRun { after, parts: core::mem::take(&mut parts), bytes_max });
             after = before.position;
             bytes = 0;
         }
@@ -75,7 +75,7 @@ pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) ->
             bytes += segment.bytes;
         }
         if stays || parts.len() >= parts_max || bytes >= bytes_max {
-            runs.push(Run { after, parts: core::mem::take(&mut parts), bytes_max });
+            runs.push(MergeRun { after, parts: core::mem::take(&mut parts), bytes_max });
             after = last.position;
             bytes = 0;
         }
@@ -85,7 +85,7 @@ pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) ->
     runs
 }
 
-impl Run {
+impl MergeRun {
     /// Writes merged segments for it: several if its changes are too large for one.
     pub(super) fn merge(&self, bucket: &dyn Bucket) -> Result<(), Fault> {
         let mut body = Vec::new();
@@ -117,7 +117,7 @@ impl Run {
 
 /// Finds merged segments whose parts are among these sorted objects. A merged segment ends as its
 /// last part does, and is longer.
-pub(super) fn replaced(objects: &[Object]) -> Vec<Replaced> {
+pub(super) fn replaced(objects: &[Object]) -> Vec<MergedSegment> {
     let same_end = objects.chunk_by(|a, b| a.name.last == b.name.last);
     let has_two = |all: &&[Object]| all.get(1).is_some_and(|second| second.name.after().is_some());
     let find_parts = |merged: Name| {
@@ -127,12 +127,12 @@ pub(super) fn replaced(objects: &[Object]) -> Vec<Replaced> {
             later.map(|object| object.name).take_while(|name| name.index() <= merged.index());
         let is_part =
             |name: &Name| *name != merged && name.after().is_some_and(|after| after.index >= from);
-        Replaced { merged, parts: within.filter(is_part).collect() }
+        MergedSegment { merged, parts: within.filter(is_part).collect() }
     };
     same_end.filter(has_two).map(|all| find_parts(all[0].name)).collect()
 }
 
-impl Replaced {
+impl MergedSegment {
     /// Reads the merged segment back, and deletes the parts that it has.
     pub(super) fn delete_parts(&self, bucket: &dyn Bucket) -> Result<(), Fault> {
         let body = Body::read(bucket, &self.merged)?;

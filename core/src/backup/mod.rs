@@ -1,4 +1,5 @@
-//! Continuous backup: the objects in a bucket, the machine that writes them, and their readers.
+//! Continuous backup: the objects in a bucket, the state machine that writes them, and their
+//! readers.
 //!
 //! ```text
 //!   State --changes--> Backup --jobs--> bucket --> Inventory --> Catalog --> Route --> Restore

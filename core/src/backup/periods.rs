@@ -5,6 +5,11 @@
 //!                   '--------------------------another writer-------------^   '--> new timeline
 //! ```
 //!
+//! A *period* is a stretch of one leadership in which the times of changes are in order. Its
+//! *heartbeat* is a small object that the leader rewrites every few seconds, and that says up to
+//! which entry and time the bucket is complete. A *probe* is a heartbeat that only tests the
+//! bucket.
+//!
 //! A copy of a member's directory has the original's timeline. So a leader uploads nothing before
 //! it has read the heartbeats there, unless the bucket takes writes but cannot be listed. A copy
 //! that finds another [owner](super::owner) in them leaves the timeline to its original at once.
@@ -29,18 +34,20 @@ const RENAME_INTERVAL: Duration = Duration::from_secs(45 * 60);
 /// that neither replaces nor deletes objects would otherwise fill up with heartbeats.
 const UNDELETED_MAX: u32 = 256;
 /// The time between searches for other writers.
-const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(15);
 /// The number of earlier leaders whose last heartbeats a search reads.
 const COMPARED_LEADERS: usize = 3;
 /// The time after a failure, and between requests for a new timeline.
 const RETRY: Duration = Duration::from_millis(500);
 /// Searches that fail although the bucket has taken a write, before uploads begin without one.
-const CHECKS_MAX: u32 = 4;
+const FAILED_SEARCHES_MAX: u32 = 4;
 /// The time for which the metrics show a finding of a search.
 const FINDING_SHOWN: Duration = Duration::from_secs(3_600);
 
+/// Whether a leader may write to its timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum TimelineAccess {
+    /// No search for other writers has succeeded yet.
     Unchecked {
         /// After a search has failed, a write tells whether the bucket is away.
         is_probe_due: bool,
@@ -48,6 +55,7 @@ enum Standing {
         failures: Option<u32>,
     },
     Writing,
+    /// Another cluster has written to it or continued it, so this leader needs a new one.
     Shared,
 }
 
@@ -74,11 +82,11 @@ pub(super) enum Writers {
 }
 
 /// The result of a whole search.
-pub(super) type Searched = Result<(Writers, Neighbours), Fault>;
+pub(super) type SearchResult = Result<(Writers, Neighbours), Fault>;
 
 /// A search for other writers.
 #[derive(Clone)]
-pub(super) struct Check {
+pub(super) struct WriterSearch {
     pub(super) own: HeartbeatName,
     /// The first entry of this leadership.
     since: u64,
@@ -97,9 +105,9 @@ pub(super) struct Check {
 pub(super) struct Periods {
     pub(super) leadership: Leadership,
     pub(super) present: Heartbeat,
-    standing: Standing,
+    access: TimelineAccess,
     heartbeat_at: Time,
-    check_at: Time,
+    search_at: Time,
     /// When the bucket last took a heartbeat, or the leadership began.
     pub(super) written_at: Time,
     /// When the heartbeat got its name, and whether the bucket has taken it under that name.
@@ -136,9 +144,9 @@ impl Periods {
         Self {
             leadership,
             present,
-            standing: Standing::Unchecked { is_probe_due: false, failures: None },
+            access: TimelineAccess::Unchecked { is_probe_due: false, failures: None },
             heartbeat_at: now,
-            check_at: now,
+            search_at: now,
             written_at: now,
             named_at: now,
             is_name_written: false,
@@ -205,17 +213,17 @@ impl Periods {
     }
 
     /// Makes a heartbeat due at once.
-    pub(super) fn hurry(&mut self, now: Time) {
+    pub(super) fn make_heartbeat_due(&mut self, now: Time) {
         self.heartbeat_at = now;
     }
 
     /// Whether segments and bases may go to the bucket.
     pub(super) fn may_write(&self) -> bool {
-        self.standing == Standing::Writing
+        self.access == TimelineAccess::Writing
     }
 
     pub(super) fn is_shared(&self) -> bool {
-        self.standing == Standing::Shared
+        self.access == TimelineAccess::Shared
     }
 
     pub(super) fn is_predecessor_missing(&self, now: Time) -> bool {
@@ -232,14 +240,14 @@ impl Periods {
     }
 
     pub(super) fn poll_timeout(&self) -> Time {
-        if self.may_write() { self.check_at.min(self.heartbeat_at) } else { self.check_at }
+        if self.may_write() { self.search_at.min(self.heartbeat_at) } else { self.search_at }
     }
 
     /// Whether it is time to ask for a new timeline, once more.
     pub(super) fn poll_branch(&mut self, now: Time) -> bool {
-        let is_due = self.is_shared() && self.check_at <= now;
+        let is_due = self.is_shared() && self.search_at <= now;
         if is_due {
-            self.check_at = now + 4 * RETRY;
+            self.search_at = now + 4 * RETRY;
         }
         is_due
     }
@@ -252,38 +260,46 @@ impl Periods {
         let Leadership { origin, term_before, since, .. } = self.leadership;
         let own = self.present.name;
         let revision = self.present.first.revision;
-        let check = |predecessor| {
+        let search = |predecessor| {
             let owner = self.present.owner.clone();
             let neighbours = self.neighbours.clone();
             let is_first = !self.may_write();
-            Work::Check(Check { own, since, revision, predecessor, is_first, owner, neighbours })
+            Work::WriterSearch(WriterSearch {
+                own,
+                since,
+                revision,
+                predecessor,
+                is_first,
+                owner,
+                neighbours,
+            })
         };
-        match self.standing {
-            Standing::Shared => None,
-            Standing::Unchecked { is_probe_due: true, .. } => {
+        match self.access {
+            TimelineAccess::Shared => None,
+            TimelineAccess::Unchecked { is_probe_due: true, .. } => {
                 let name = HeartbeatName { number: 0, ..self.present.name };
                 Some(Work::Heartbeat(Heartbeat { name, ..self.present.clone() }.into(), None))
             }
             // The first term has no leader, and the term of a branch has none of this timeline.
-            Standing::Unchecked { .. } => {
-                Some(check(Some(term_before).filter(|term| *term > origin.term.max(1))))
+            TimelineAccess::Unchecked { .. } => {
+                Some(search(Some(term_before).filter(|term| *term > origin.term.max(1))))
             }
-            Standing::Writing if self.heartbeat_at <= now => {
+            TimelineAccess::Writing if self.heartbeat_at <= now => {
                 let heartbeat = Heartbeat { damaged: damaged(), ..self.present.clone() };
                 Some(Work::Heartbeat(heartbeat.into(), self.obsolete_name()))
             }
-            Standing::Writing => Some(check(None)),
+            TimelineAccess::Writing => Some(search(None)),
         }
     }
 
     pub(super) fn on_written(&mut self, now: Time, name: HeartbeatName, done: Result<(), Fault>) {
-        let rest = if done.is_ok() { HEARTBEAT_INTERVAL } else { RETRY };
-        if let Standing::Unchecked { is_probe_due, failures } = &mut self.standing {
+        let pause = if done.is_ok() { HEARTBEAT_INTERVAL } else { RETRY };
+        if let TimelineAccess::Unchecked { is_probe_due, failures } = &mut self.access {
             *is_probe_due = false;
             *failures = done.is_ok().then(|| failures.unwrap_or(0));
-            self.check_at = if done.is_ok() { now } else { now + RETRY };
+            self.search_at = if done.is_ok() { now } else { now + RETRY };
         } else if name == self.present.name {
-            self.heartbeat_at = now + rest;
+            self.heartbeat_at = now + pause;
             self.is_name_written |= done.is_ok();
         }
         let was_failing = core::mem::replace(&mut self.is_failing, done.is_err());
@@ -297,9 +313,9 @@ impl Periods {
         }
     }
 
-    /// The machine wakes at `wake`. `is_idle`: it would begin an upload that is due.
+    /// The state machine wakes at `wake`. `is_idle`: it would begin an upload that is due.
     pub(super) fn check_invariants(&self, now: Time, wake: Time, is_idle: bool) {
-        let Self { present, heartbeat_at, check_at, leadership, .. } = self;
+        let Self { present, heartbeat_at, search_at, leadership, .. } = self;
         let Heartbeat { name, first, last, term_before, .. } = present;
         assert_eq!(self.events, [], "events of heartbeats are not reported");
         assert_eq!(self.notices, [], "findings of a search are not reported");
@@ -310,23 +326,26 @@ impl Periods {
                 && first.time_ms <= last.time_ms,
             "{present:?} is no period of {leadership:?}"
         );
-        let rest = match self.standing {
-            Standing::Unchecked { failures, .. } => {
-                assert!(failures <= Some(CHECKS_MAX), "uploads wait for {failures:?} searches");
+        let pause = match self.access {
+            TimelineAccess::Unchecked { failures, .. } => {
+                assert!(
+                    failures <= Some(FAILED_SEARCHES_MAX),
+                    "uploads wait for {failures:?} searches"
+                );
                 RETRY
             }
-            Standing::Writing => CHECK_INTERVAL,
-            Standing::Shared => 4 * RETRY,
+            TimelineAccess::Writing => SEARCH_INTERVAL,
+            TimelineAccess::Shared => 4 * RETRY,
         };
         let next = if self.is_failing { now + RETRY } else { self.written_at + HEARTBEAT_INTERVAL };
         assert!(
-            *check_at <= now + rest && *heartbeat_at <= next.max(now),
+            *search_at <= now + pause && *heartbeat_at <= next.max(now),
             "at {now}, a search or a heartbeat is put off for too long: {self:?}"
         );
-        let due = match self.standing {
+        let due = match self.access {
             _ if !is_idle => now + HEARTBEAT_INTERVAL,
-            Standing::Writing => *check_at.min(heartbeat_at),
-            _ => *check_at,
+            TimelineAccess::Writing => *search_at.min(heartbeat_at),
+            _ => *search_at,
         };
         assert!(wake <= due, "a search or a heartbeat is due at {due}, the timer at {wake}");
     }
@@ -348,35 +367,38 @@ impl Periods {
         self.successor().is_some()
     }
 
-    pub(super) fn on_checked(&mut self, now: Time, found: Searched, flags: RestoreFlags) {
-        self.check_at = now + CHECK_INTERVAL;
+    pub(super) fn on_searched(&mut self, now: Time, found: SearchResult, flags: RestoreFlags) {
+        self.search_at = now + SEARCH_INTERVAL;
         let found = found.map(|(writers, neighbours)| {
             if self.follow_neighbours(now, neighbours, flags) { Writers::Other } else { writers }
         });
-        self.standing = match (found, self.standing) {
+        self.access = match (found, self.access) {
             (Ok(Writers::Other), _) => {
-                self.check_at = now;
-                Standing::Shared
+                self.search_at = now;
+                TimelineAccess::Shared
             }
             (Ok(Writers::PredecessorMissing { other }), _) => {
                 self.missing_until = now + FINDING_SHOWN;
                 self.notices.push(Notice::PredecessorMissing { other });
-                Standing::Writing
+                TimelineAccess::Writing
             }
-            (Err(_), Standing::Unchecked { failures, .. }) if failures < Some(CHECKS_MAX) => {
-                self.check_at = now;
-                Standing::Unchecked {
+            (Err(_), TimelineAccess::Unchecked { failures, .. })
+                if failures < Some(FAILED_SEARCHES_MAX) =>
+            {
+                self.search_at = now;
+                TimelineAccess::Unchecked {
                     is_probe_due: true,
                     failures: failures.map(|count| count + 1),
                 }
             }
-            _ => Standing::Writing,
+            // Searches that keep failing while writes succeed must not prevent the backup.
+            _ => TimelineAccess::Writing,
         };
     }
 }
 
-impl Check {
-    pub(super) fn run(mut self, bucket: &dyn Bucket) -> Searched {
+impl WriterSearch {
+    pub(super) fn run(mut self, bucket: &dyn Bucket) -> SearchResult {
         let mut last_ms = None;
         let writers = self.find_writers(bucket, &mut last_ms)?;
         // Credentials may be limited to one folder, and the backup works without this part.
@@ -400,6 +422,8 @@ impl Check {
             }
             *last_ms = Some(stored_ms).max(*last_ms);
             if (name.term, name.writer) != (own.term, own.writer) {
+                // An earlier leader of this cluster has a lower term, and began at an earlier
+                // entry.
                 is_ahead |= name.term >= own.term || name.index >= since;
                 let last = leaders.entry((name.term, name.writer)).or_insert(name);
                 *last = name.max(*last);

@@ -31,18 +31,18 @@ pub struct Route {
     pub base: Base,
     /// The segments after it. The last one may go beyond the target.
     pub segments: Vec<Object>,
-    pub(super) goal: Goal,
+    pub(super) bounds: TargetBounds,
 }
 
 /// The last entry that a target admits, if that is between two indexes; else the nearer of those.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Goal {
+pub(super) struct TargetBounds {
     pub(super) target: Target,
     pub(super) from: u64,
     pub(super) until: u64,
 }
 
-impl Goal {
+impl TargetBounds {
     pub(super) const fn entry(index: u64) -> Self {
         Self { target: Target::Newest, from: index, until: index }
     }
@@ -97,7 +97,7 @@ impl Route {
                 if change.after() != point.position {
                     return Err(Fault::Damaged(*name, "it belongs to another history".into()));
                 }
-                if !self.goal.admits(change.point()) {
+                if !self.bounds.admits(change.point()) {
                     return Ok(point);
                 }
                 visit(name, change);

@@ -1,5 +1,8 @@
 //! The work that a [survey](super::survey) has planned, and what a leader remembers of it.
 //!
+//! To *scrub* is to read stored objects again, a few at a time, so that damage is found before a
+//! restore needs them. A *sample* is one recent small upload that is read between two surveys.
+//!
 //! Each task is safe by itself, whenever it runs. One that finds damage ends the plan, since the
 //! others may rely on the damaged object.
 
@@ -10,10 +13,10 @@ use core::mem::discriminant;
 use super::bucket::{Bucket, Fault};
 use super::change::Body;
 use super::interface::{Event, Notice, Settings};
-use super::merge::{Replaced, Run};
+use super::merge::{MergeRun, MergedSegment};
 use super::name::{Name, Position, Timeline};
 use super::retention::Expired;
-use super::survey::{self, Findings, Survey};
+use super::survey::{self, Survey, SurveyReport};
 use crate::time::{Duration, Time};
 
 /// The most damaged objects that are remembered.
@@ -23,9 +26,9 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
 /// A sample takes at most this fraction (1/64) of a full segment.
 const SAMPLE_PART: u64 = 64;
 
-/// The objects that are read again in rounds.
+/// The two sets of objects that are scrubbed, each in its own passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Share {
+pub(super) enum ScrubSet {
     /// The newest base and the segments since.
     Current,
     Older,
@@ -37,15 +40,15 @@ pub(super) enum Task {
     Sample(Name),
     /// Reads a new base.
     ReadBack(Vec<Name>),
-    /// Reads the next objects of a share, or its last.
-    Check {
+    /// Reads the next objects of a set. `is_last` ends the pass.
+    Scrub {
         names: Vec<Name>,
-        share: Share,
+        set: ScrubSet,
         is_last: bool,
     },
     Expire(Expired),
-    Merge(Run),
-    DeleteParts(Replaced),
+    Merge(MergeRun),
+    DeleteParts(MergedSegment),
 }
 
 impl Task {
@@ -65,7 +68,7 @@ impl Task {
             other => other.err().map(Err),
         };
         let done = match self {
-            Self::ReadBack(names) | Self::Check { names, .. } => {
+            Self::ReadBack(names) | Self::Scrub { names, .. } => {
                 let read = |name| Body::read(bucket, name).map(drop);
                 return names.iter().map(read).filter_map(damage).collect();
             }
@@ -83,7 +86,7 @@ impl Task {
 
     const fn verb(&self) -> &'static str {
         match self {
-            Self::Sample(_) | Self::ReadBack(_) | Self::Check { .. } => "read objects back",
+            Self::Sample(_) | Self::ReadBack(_) | Self::Scrub { .. } => "read objects back",
             Self::Expire(_) => "delete expired objects",
             Self::Merge(_) => "merge segments",
             Self::DeleteParts(_) => "delete merged segments",
@@ -91,12 +94,22 @@ impl Task {
     }
 }
 
-/// The progress of reading a share.
+/// The progress of one pass over a set.
 #[derive(Clone, Copy, Debug, Default)]
-struct Round {
+struct ScrubPass {
+    /// The last object that was read; `None` between passes.
     until: Option<Name>,
     /// When the next one may begin.
     next_at: Time,
+}
+
+/// The uploads that are read as samples.
+#[derive(Clone, Copy, Debug)]
+struct Samples {
+    next: Name,
+    due_at: Time,
+    /// The newest upload, which is read after `next`.
+    newest: Name,
 }
 
 /// The tasks of one leadership.
@@ -111,10 +124,9 @@ pub(super) struct Tasks {
     pub(super) objects: usize,
     /// Bases that were read back and are sound.
     pub(super) bases: u64,
-    /// The next sample, when it is due, and the newest upload, which is the one after it.
-    samples: Option<(Name, Time, Name)>,
+    samples: Option<Samples>,
     merged_until: u64,
-    rounds: [Round; 2],
+    passes: [ScrubPass; 2],
     /// A time of the bucket's clock, and when it had passed. A full bucket shows no newer one.
     bucket_clock: Option<(u64, Time)>,
     /// A bucket that refuses deletions is asked less and less often: each time a base is read.
@@ -140,18 +152,19 @@ impl Tasks {
     pub(super) fn on_uploaded(&mut self, now: Time, settings: &Settings, name: Name, bytes: u64) {
         let is_small = bytes <= settings.segment_bytes / SAMPLE_PART;
         if is_small && survey::interval(settings) > SAMPLE_INTERVAL {
-            self.samples.get_or_insert((name, now + SAMPLE_INTERVAL, name)).2 = name;
+            let first = Samples { next: name, due_at: now + SAMPLE_INTERVAL, newest: name };
+            self.samples.get_or_insert(first).newest = name;
         }
     }
 
     pub(super) fn sample_at(&self) -> Option<Time> {
-        self.samples.map(|(_, at, _)| at)
+        self.samples.map(|samples| samples.due_at)
     }
 
     pub(super) fn poll_sample(&mut self, now: Time) -> Option<Task> {
-        let (name, _, newest) = self.samples.filter(|(_, at, _)| *at <= now)?;
-        self.samples = Some((newest, now + SAMPLE_INTERVAL, newest));
-        Some(Task::Sample(name))
+        let Samples { next, newest, .. } = self.samples.filter(|samples| samples.due_at <= now)?;
+        self.samples = Some(Samples { next: newest, due_at: now + SAMPLE_INTERVAL, newest });
+        Some(Task::Sample(next))
     }
 
     /// A time that the bucket's clock has reached, also if this member's runs a tenth too fast.
@@ -168,7 +181,7 @@ impl Tasks {
         uploaded: Option<Position>,
     ) -> Survey {
         let due =
-            |round: Round| (round.until.is_some() || round.next_at <= now).then_some(round.until);
+            |pass: ScrubPass| (pass.until.is_some() || pass.next_at <= now).then_some(pass.until);
         Survey {
             settings,
             timeline,
@@ -178,21 +191,21 @@ impl Tasks {
             bucket_ms: self.bucket_ms(now),
             may_expire: self.expire_at <= now,
             merged_until: self.merged_until,
-            checked_until: self.rounds.map(due),
+            scrubbed_until: self.passes.map(due),
         }
     }
 
-    pub(super) fn on_survey(&mut self, now: Time, findings: &mut Findings) {
-        if findings.bucket_ms > self.bucket_ms(now) {
-            self.bucket_clock = Some((findings.bucket_ms, now));
+    pub(super) fn on_survey(&mut self, now: Time, report: &mut SurveyReport) {
+        if report.bucket_ms > self.bucket_ms(now) {
+            self.bucket_clock = Some((report.bucket_ms, now));
         }
-        self.losses = findings.losses;
-        self.objects = findings.objects;
-        self.planned.extend(findings.tasks.drain(..));
+        self.losses = report.losses;
+        self.objects = report.objects;
+        self.planned.extend(report.tasks.drain(..));
         self.damage
-            .retain(|known| findings.damage.iter().any(|found| found.object() == known.object()));
+            .retain(|known| report.damage.iter().any(|found| found.object() == known.object()));
         self.unreadable.clear();
-        self.note_damage(core::mem::take(&mut findings.damage));
+        self.note_damage(core::mem::take(&mut report.damage));
     }
 
     /// Returns whether the task has found damage.
@@ -212,12 +225,12 @@ impl Tasks {
         };
         match task {
             Task::ReadBack(_) => self.bases += u64::from(damage.is_empty()),
-            Task::Check { names, share, is_last } => {
-                let round = &mut self.rounds[*share as usize];
-                if round.until.is_none() {
-                    round.next_at = now + survey::round(settings);
+            Task::Scrub { names, set, is_last } => {
+                let pass = &mut self.passes[*set as usize];
+                if pass.until.is_none() {
+                    pass.next_at = now + survey::round(settings);
                 }
-                round.until = names.last().copied().filter(|_| !is_last);
+                pass.until = names.last().copied().filter(|_| !is_last);
             }
             Task::Expire(_) => self.expire_failures = 0,
             Task::Merge(run) if damage.is_empty() => {
@@ -235,7 +248,7 @@ impl Tasks {
     }
 
     pub(super) fn check_invariants(&self, now: Time, settings: &Settings) {
-        let Self { damage, samples, rounds, expire_at, expire_failures, .. } = self;
+        let Self { damage, samples, passes, expire_at, expire_failures, .. } = self;
         assert_eq!(self.events, [], "events of tasks are not reported");
         assert_eq!(self.notices, [], "damage is not reported");
         if let Some((newest, older)) = damage.split_last() {
@@ -244,14 +257,14 @@ impl Tasks {
         }
         let has_frequent_surveys = survey::interval(settings) <= SAMPLE_INTERVAL;
         assert!(
-            samples.is_none_or(|(_, at, _)| at <= now + SAMPLE_INTERVAL && !has_frequent_surveys),
+            self.sample_at().is_none_or(|at| at <= now + SAMPLE_INTERVAL && !has_frequent_surveys),
             "at {now}, the samples {samples:?} do not come before a survey"
         );
         let latest = now + survey::round(settings);
-        let is_timed = |round: &Round| {
-            round.next_at <= latest && (round.until.is_none() || round.next_at > Time::ZERO)
+        let is_timed = |pass: &ScrubPass| {
+            pass.next_at <= latest && (pass.until.is_none() || pass.next_at > Time::ZERO)
         };
-        assert!(rounds.iter().all(is_timed), "at {now}, the rounds of reading are {rounds:?}");
+        assert!(passes.iter().all(is_timed), "at {now}, the rounds of reading are {passes:?}");
         assert!(
             *expire_at <= if *expire_failures == 0 { now } else { latest },
             "at {now}, expiry rests until {expire_at} after {expire_failures} failures"

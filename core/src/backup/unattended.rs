@@ -231,7 +231,8 @@ pub fn replaced_ends(request: Request, chosen: Timeline, destination: &Inventory
     // A copy may go on. The cluster itself cannot have moved there, says the operator.
     let is_copy = |other: &Contents| original.is_some_and(|it| other.is_foreign_to(it));
     let replaced = destination.timelines.iter().filter(|(timeline, contents)| {
-        timeline.id == chosen.id || Some(timeline.id) == request.given_up && !is_copy(contents)
+        let is_given_up = Some(timeline.id) == request.given_up;
+        timeline.id == chosen.id || (is_given_up && !is_copy(contents))
     });
     replaced.map(|(_, contents)| contents.last()).collect()
 }

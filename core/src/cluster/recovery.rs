@@ -115,8 +115,8 @@ impl Replay {
         random: u64,
     ) -> Result<Additions, String> {
         let facts = self.view.facts();
-        let last = self.last.0;
-        let term = self.last.1.max(hard_state.term);
+        let (last, last_term) = self.last;
+        let term = last_term.max(hard_state.term);
         let own = facts.members.iter().find(|member| member.id == facts.member.get());
         let entries = force_new_cluster(facts.member, &facts.members, (last, term));
         let (own, mut entries) = own.zip(entries).ok_or_else(|| {

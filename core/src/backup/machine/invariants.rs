@@ -1,6 +1,7 @@
-//! The invariants of the backup's machine. Whatever it owes is done, under way, or has a timer.
+//! The invariants of the backup's state machine. Whatever it owes is done, under way, or has a
+//! timer.
 
-use super::{Backup, CUT_AFTER, KEPT_MS, KEPT_SEGMENTS, POINTS_MAX, Stop};
+use super::{Backup, CUT_AFTER, KEPT_MS, KEPT_SEGMENTS, POINTS_MAX, ShutdownPhase};
 use crate::backup::change::Change;
 use crate::backup::name::Timeline;
 use crate::backup::periods::Periods;
@@ -9,8 +10,8 @@ use crate::machine::Machine as _;
 use crate::time::Time;
 
 impl Backup {
-    /// Panics if two parts of this machine that must agree do not. Simulators and tests call it
-    /// once they have taken all outputs and notices; a server never does.
+    /// Panics if two parts of this state machine that must agree do not. Simulators and tests call
+    /// it once they have taken all outputs and notices; a server never does.
     pub fn check_invariants(&self) {
         let now = self.now;
         let backlog = &self.backlog;
@@ -25,7 +26,7 @@ impl Backup {
         let may_write = self.periods.as_ref().is_none_or(Periods::may_write);
         backlog.check_invariants(now, wake, is_idle && may_write, self.stop.is_some());
         assert!(
-            self.stop != Some(Stop::Uploading) || !is_idle || backlog.since().is_some(),
+            self.stop != Some(ShutdownPhase::Uploading) || !is_idle || backlog.since().is_some(),
             "a stop waits for uploads, but there are none"
         );
         self.check_leadership();
@@ -46,7 +47,7 @@ impl Backup {
         let timeline = leadership.map(|leads| Timeline { id: leads.timeline, key: settings.key });
         let written = self.chain.as_ref().map(|chain| chain.timeline);
         assert_eq!(written, timeline, "the timeline that is written is not the leadership's");
-        let is_counted = leadership.is_none() || self.leaderships > 0;
+        let is_counted = leadership.is_none() || self.leadership_number > 0;
         assert!(is_counted, "the jobs of {leadership:?} would pass for those of the next one");
         assert_eq!(
             self.periods.as_ref().map(|periods| periods.leadership),
@@ -78,7 +79,7 @@ impl Backup {
                 "{recent_bytes} bytes are not cut since {recent_since}, and the timer is at {wake}"
             ),
             None => assert!(
-                count == 1 || *recent_bytes <= KEPT_SEGMENTS * full && age_ms <= KEPT_MS,
+                count == 1 || (*recent_bytes <= KEPT_SEGMENTS * full && age_ms <= KEPT_MS),
                 "a follower keeps {count} changes with {recent_bytes} bytes, of {age_ms} ms"
             ),
         }

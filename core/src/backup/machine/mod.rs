@@ -1,7 +1,10 @@
-//! The machine of one member. It cuts changes into segments if the member leads.
+//! The state machine of one member's backup. It cuts changes into segments if the member leads.
 //!
 //! Other members keep the last seconds of changes in memory. A new leader begins with these, so its
 //! first segment overlaps the last one that the old leader has uploaded, or has on its disk.
+//!
+//! To *cut* is to close a segment. The `Backlog` uploads the segments, `Periods` writes the
+//! heartbeats, and `Chain` plans the *upkeep*: bases, checks, merges and expiry.
 
 mod invariants;
 
@@ -10,7 +13,7 @@ use alloc::vec::Vec;
 
 use super::backlog::Backlog;
 use super::bucket::Fault;
-use super::chain::{Chain, Step};
+use super::chain::{Chain, UpkeepStep};
 use super::change::{BODY_BYTES_MAX, Body, Change};
 use super::heartbeat::{HeartbeatName, NAMED_MAX};
 use super::interface::{Event, Health, Input, Leadership, Notice, Output, Settings, Status};
@@ -35,11 +38,11 @@ const KEPT_SEGMENTS: u64 = 8;
 const POINTS_MAX: usize = 1 << 15;
 /// The time of day has jumped if it is off by more than this, and a tenth of the time that passed.
 const JUMP_MS: u64 = 1_000;
-/// The longest time between two steps of a leader's machine, and from a change to its step. After a
+/// The longest time between two steps of a leader's backup, and from a change to its step. After a
 /// longer pause, another member may have led.
 const PAUSE_MS_MAX: u64 = HEARTBEAT_INTERVAL.as_secs() * 1_000 + 2_000;
 
-/// The machine that writes a member's backup.
+/// The state machine that writes a member's backup.
 #[derive(Debug)]
 pub struct Backup {
     settings: Settings,
@@ -61,17 +64,17 @@ pub struct Backup {
     chain: Option<Chain>,
     periods: Option<Periods>,
     /// Counts leaderships, bases, and the names of heartbeats.
-    leaderships: u64,
+    leadership_number: u64,
     bases: u64,
     period_number: u32,
     is_upkeep_busy: bool,
     is_heartbeat_busy: bool,
-    stop: Option<Stop>,
+    stop: Option<ShutdownPhase>,
 }
 
 /// How far an orderly stop has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stop {
+enum ShutdownPhase {
     Uploading,
     LastHeartbeat,
     /// All is written, or the bucket has failed.
@@ -79,7 +82,7 @@ enum Stop {
 }
 
 impl Backup {
-    /// A machine that has seen no change yet.
+    /// A state machine that has seen no change yet.
     pub fn new(settings: Settings) -> Self {
         Self {
             settings,
@@ -95,7 +98,7 @@ impl Backup {
             leadership: None,
             chain: None,
             periods: None,
-            leaderships: 0,
+            leadership_number: 0,
             bases: 0,
             period_number: 0,
             is_upkeep_busy: false,
@@ -104,7 +107,7 @@ impl Backup {
         }
     }
 
-    /// Tells whose the backup is. A shell does so before it passes a leadership on.
+    /// Tells which cluster owns the backup. A shell does so before it passes a leadership on.
     #[cfg(any(test, feature = "internal"))]
     pub fn set_owner(&mut self, owner: Owner) {
         self.periods.iter_mut().for_each(|periods| periods.present.owner.renew(&owner));
@@ -122,9 +125,10 @@ impl Backup {
     pub fn set_time_of_day(&mut self, now: Time, now_ms: u64) {
         self.now = self.now.max(now);
         let Some((then, then_ms)) = self.time_of_day.replace((now, now_ms)) else { return };
-        if is_steady(then_ms, millis(now.since(then)), now_ms) {
+        if is_clock_continuous(then_ms, millis(now.since(then)), now_ms) {
             return;
         }
+        // A restore to a time needs the times of a period in order, and one leader throughout.
         if let (Some(periods), Some(at)) = (&mut self.periods, self.points.back()) {
             self.period_number += 1;
             periods.begin(self.now, self.period_number, Point { time_ms: now_ms, ..*at });
@@ -175,7 +179,7 @@ impl Backup {
     /// Whether the process may end after [`Input::Stop`]. What still [lags](Status::lag) then is
     /// not in the bucket.
     pub fn has_stopped(&self) -> bool {
-        self.stop == Some(Stop::Done) && self.backlog.is_saved()
+        self.stop == Some(ShutdownPhase::Done) && self.backlog.is_saved()
     }
 
     /// The health at `now`.
@@ -215,6 +219,7 @@ impl Backup {
     }
 
     fn handle_change(&mut self, mut change: Change) {
+        // The shell drops changes when its queue is full, and a segment must have no hole.
         if self.points.back().is_some_and(|last| last.position != change.after()) {
             self.cut(u64::MAX);
             self.recent.clear();
@@ -252,8 +257,8 @@ impl Backup {
         }
     }
 
-    /// Corrects the time of a change by which the clock has jumped, also forth and back unseen. The
-    /// times of one period are in order.
+    /// Returns the time to record for a change, such that the times of one period stay in order.
+    /// The clock may have jumped when the change got its time, and have jumped back since.
     fn time_in_period(&self, time_ms: u64) -> u64 {
         let Some((_, now_ms)) = self.time_of_day else { return time_ms };
         let is_near = (now_ms.saturating_sub(PAUSE_MS_MAX)..=now_ms).contains(&time_ms);
@@ -286,7 +291,7 @@ impl Backup {
         }
         self.leadership = None;
         self.chain = None;
-        self.leaderships += 1;
+        self.leadership_number += 1;
     }
 
     fn begin_leadership(&mut self, leads: Leadership) {
@@ -335,6 +340,7 @@ impl Backup {
         let snapshot = view.kv().snapshot();
         let Ok(progress) = Progress::load(snapshot.as_ref()) else { return };
         let position = Position::of(&progress);
+        // The store may lag behind the changes. The base is named after what the snapshot has.
         let point = self.points.iter().copied().rfind(|point| point.position == position);
         let (Some(chain), Some(point)) = (&mut self.chain, point) else { return };
         self.bases += 1;
@@ -360,7 +366,7 @@ impl Backup {
             }
             Outcome::Heartbeat { name, written, deleted } => {
                 self.on_write_ended(written.is_err());
-                if let Some(periods) = self.periods_of(name) {
+                if let Some(periods) = self.finish_heartbeat_job(name) {
                     periods.on_written(now, name, written);
                     deleted.into_iter().for_each(|done| periods.on_deleted(done));
                 }
@@ -371,10 +377,10 @@ impl Backup {
                     periods.rename(now, self.period_number);
                 }
             }
-            Outcome::Checked(name, found) => {
+            Outcome::WritersSearched(name, found) => {
                 let restore = self.restore;
-                if let Some(periods) = self.periods_of(name) {
-                    periods.on_checked(now, found, restore);
+                if let Some(periods) = self.finish_heartbeat_job(name) {
+                    periods.on_searched(now, found, restore);
                 }
             }
             Outcome::Found(found) => self.backlog.on_found(now, found),
@@ -382,7 +388,9 @@ impl Backup {
             Outcome::Discarded => self.backlog.on_discarded(),
             Outcome::Upkeep(leadership, outcome) => {
                 self.is_upkeep_busy = false;
-                if let Some(chain) = self.chain.as_mut().filter(|_| leadership == self.leaderships)
+                // The job may have been planned in an earlier leadership, for another chain.
+                if let Some(chain) =
+                    self.chain.as_mut().filter(|_| leadership == self.leadership_number)
                 {
                     chain.on_done(now, outcome, self.backlog.is_failing());
                 }
@@ -391,7 +399,7 @@ impl Backup {
     }
 
     /// Ends a job of the heartbeats. Returns the periods if they are still those of its leadership.
-    fn periods_of(&mut self, name: HeartbeatName) -> Option<&mut Periods> {
+    fn finish_heartbeat_job(&mut self, name: HeartbeatName) -> Option<&mut Periods> {
         self.is_heartbeat_busy = false;
         let key = |name: &HeartbeatName| (name.timeline, name.term);
         self.periods.as_mut().filter(|periods| key(&periods.present.name) == key(&name))
@@ -399,8 +407,8 @@ impl Backup {
 
     /// A member that stops does not wait for a bucket that fails.
     fn on_write_ended(&mut self, has_failed: bool) {
-        if self.stop.is_some_and(|stop| has_failed || stop == Stop::LastHeartbeat) {
-            self.stop = Some(Stop::Done);
+        if self.stop.is_some_and(|stop| has_failed || stop == ShutdownPhase::LastHeartbeat) {
+            self.stop = Some(ShutdownPhase::Done);
         }
     }
 
@@ -409,32 +417,31 @@ impl Backup {
         self.now = self.now.max(now);
         let since = self.backlog.since().unwrap_or(self.now);
         work(self);
-        if self.stop.is_some()
-            || self.uncut_since().is_some_and(|since| since + CUT_AFTER <= self.now)
-        {
+        let is_cut_due = self.uncut_since().is_some_and(|since| since + CUT_AFTER <= self.now);
+        if self.stop.is_some() || is_cut_due {
             self.cut(u64::MAX);
         }
         if let (Some(dropped), Some(chain)) = (self.backlog.dropped.take(), &mut self.chain) {
             chain.on_gap(since, dropped.index());
         }
-        if self.stop == Some(Stop::Uploading) {
+        if self.stop == Some(ShutdownPhase::Uploading) {
             self.stop = Some(self.continue_stop());
         }
     }
 
-    fn continue_stop(&mut self) -> Stop {
+    fn continue_stop(&mut self) -> ShutdownPhase {
         // The uploads would wait for a new timeline.
         if self.periods.as_ref().is_some_and(Periods::is_shared) {
-            return Stop::Done;
+            return ShutdownPhase::Done;
         }
         if self.backlog.since().is_some() || self.is_uploader_busy() {
-            return Stop::Uploading;
+            return ShutdownPhase::Uploading;
         }
         let Some(periods) = self.periods.as_mut().filter(|periods| periods.may_write()) else {
-            return Stop::Done;
+            return ShutdownPhase::Done;
         };
-        periods.hurry(self.now);
-        Stop::LastHeartbeat
+        periods.make_heartbeat_due(self.now);
+        ShutdownPhase::LastHeartbeat
     }
 
     fn is_uploader_busy(&self) -> bool {
@@ -464,6 +471,8 @@ impl Backup {
         let idle_at = self.idle_point();
         let (periods, chain) = self.periods.as_mut().zip(self.chain.as_ref())?;
         let uploaded = chain.uploaded.filter(|end| end.position > periods.present.last.position);
+        // A heartbeat promises that the bucket has all changes up to its end. So it reaches the
+        // present only if nothing waits, and otherwise ends with the last upload.
         if let Some(point) = idle_at.or(uploaded) {
             periods.extend(point);
         }
@@ -490,13 +499,13 @@ impl Backup {
         }
         let chain = self.chain.as_mut()?;
         Some(match chain.poll(self.now, self.backlog.is_failing())? {
-            Step::TakeSnapshot => Output::TakeSnapshot,
-            Step::Work(mut upkeep) => {
+            UpkeepStep::TakeSnapshot => Output::TakeSnapshot,
+            UpkeepStep::Work(mut upkeep) => {
                 if let Upkeep::Survey(survey) = &mut upkeep {
                     survey.heartbeat = self.periods.as_ref().map(|it| it.present.clone());
                 }
                 self.is_upkeep_busy = true;
-                Output::Job(Job(Work::Upkeep(self.leaderships, upkeep)))
+                Output::Job(Job(Work::Upkeep(self.leadership_number, upkeep)))
             }
         })
     }
@@ -511,7 +520,7 @@ impl Backup {
 }
 
 /// Whether a period can go on over the milliseconds that have `passed` between two times of day.
-fn is_steady(then_ms: u64, passed: u64, now_ms: u64) -> bool {
+fn is_clock_continuous(then_ms: u64, passed: u64, now_ms: u64) -> bool {
     // Another member may have led meanwhile.
     if passed > PAUSE_MS_MAX {
         return false;
@@ -534,7 +543,9 @@ impl Machine for Backup {
             Input::NoSpace => self.step(now, |this| {
                 this.backlog.give_up("the member needs the space on its disk");
             }),
-            Input::Stop => self.step(now, |this| _ = this.stop.get_or_insert(Stop::Uploading)),
+            Input::Stop => {
+                self.step(now, |this| _ = this.stop.get_or_insert(ShutdownPhase::Uploading))
+            }
         }
     }
 

@@ -7,14 +7,14 @@ use super::{CHECKED_MAX, SURVEY_INTERVAL_MAX, Survey, millis};
 use crate::backup::bucket::Object;
 use crate::backup::catalog::{Base, Catalog, Span};
 use crate::backup::heartbeat::HeartbeatName;
-use crate::backup::merge::{BYTES_PER_PART, LARGE_PART, MERGED_SEGMENTS, Replaced, Run};
+use crate::backup::merge::{BYTES_PER_PART, LARGE_PART, MERGED_SEGMENTS, MergeRun, MergedSegment};
 use crate::backup::name::{Kind, Name};
 use crate::backup::retention::Expired;
-use crate::backup::tasks::{Share, Task};
+use crate::backup::tasks::{ScrubSet, Task};
 use crate::time::Duration;
 
 /// The tasks of a survey, and what they were planned from.
-pub(super) struct Plan<'a> {
+pub(super) struct SurveyPlan<'a> {
     pub(super) survey: &'a Survey,
     pub(super) catalog: &'a Catalog,
     pub(super) own: Option<&'a Span>,
@@ -26,7 +26,7 @@ pub(super) struct Plan<'a> {
     pub(super) tasks: &'a [Task],
 }
 
-impl Plan<'_> {
+impl SurveyPlan<'_> {
     pub(super) fn check_invariants(&self) {
         let Self { catalog, own, .. } = *self;
         assert!(catalog.objects.is_sorted(), "the objects of a catalog are not in order");
@@ -52,7 +52,7 @@ impl Plan<'_> {
         }
         self.check_expired(expired);
         self.check_replaced(&replaced);
-        [Share::Current, Share::Older].into_iter().for_each(|share| self.check_reads(share));
+        [ScrubSet::Current, ScrubSet::Older].into_iter().for_each(|set| self.check_reads(set));
         let mut runs = &runs[..];
         let earlier =
             catalog.spans.iter().filter(|span| own.is_some_and(|own| span.last() < own.first()));
@@ -117,9 +117,9 @@ impl Plan<'_> {
     }
 
     /// The longest sound segment replaces the others that have the same end.
-    fn check_replaced(&self, replaced: &[&Replaced]) {
+    fn check_replaced(&self, replaced: &[&MergedSegment]) {
         let is_sound = |name: &Name| !self.catalog.faults.iter().any(|fault| fault.is_about(name));
-        for Replaced { merged, parts } in replaced {
+        for MergedSegment { merged, parts } in replaced {
             let is_within = |part: &Name| {
                 let [from, own] = [part, merged].map(|name| name.after().map(|after| after.index));
                 part != merged && own.is_some() && from >= own && part.index() <= merged.index()
@@ -138,22 +138,22 @@ impl Plan<'_> {
         }
     }
 
-    /// A share that is due is read on from where its last task ended, and no object is skipped.
-    fn check_reads(&self, share: Share) {
+    /// A scrub set that is due is read on from where its last task ended, and no object is skipped.
+    fn check_reads(&self, set: ScrubSet) {
         let task = self.tasks.iter().find_map(|task| match task {
-            Task::Check { names, share: its, is_last } if *its == share => Some((names, *is_last)),
+            Task::Scrub { names, set: its, is_last } if *its == set => Some((names, *is_last)),
             _ => None,
         });
         let newest = self.own.or(self.catalog.spans.last()).and_then(|span| span.bases.last());
-        let due = self.survey.checked_until[share as usize].zip(newest);
-        assert_eq!(task.is_some(), due.is_some(), "{share:?} is read by {task:?}, due is {due:?}");
+        let due = self.survey.scrubbed_until[set as usize].zip(newest);
+        assert_eq!(task.is_some(), due.is_some(), "{set:?} is read by {task:?}, due is {due:?}");
         let (Some((names, is_last)), Some((until, newest))) = (task, due) else { return };
         let segments = self.catalog.spans.iter().flat_map(|span| &span.segments);
         let used =
             segments.chain(self.bases().flat_map(|base| &base.parts)).map(|object| object.name);
         let is_left = |name: &Name| {
             let is_current = *name >= newest.parts[0].name;
-            is_current == (share == Share::Current)
+            is_current == (set == ScrubSet::Current)
                 && name.index() > self.gone_until
                 && Some(*name) > until
         };
@@ -163,14 +163,14 @@ impl Plan<'_> {
             left.starts_with(names)
                 && is_last == (left.len() == names.len())
                 && (usize::from(!is_last)..=CHECKED_MAX).contains(&names.len()),
-            "{share:?} is read by {task:?}, but {} objects are left after {until:?}",
+            "{set:?} is read by {task:?}, but {} objects are left after {until:?}",
             left.len()
         );
     }
 
     /// Takes the runs of this span from the front of `runs`. Each run has all neighbours that may
     /// be merged, up to its limits. Only the last ones, which may become more, are in no run.
-    fn check_merges(&self, span: &Span, runs: &mut &[&Run]) {
+    fn check_merges(&self, span: &Span, runs: &mut &[&MergeRun]) {
         let full = self.survey.settings.segment_bytes;
         let segments = &span.segments;
         let from = self.survey.merged_until.max(self.gone_until);

@@ -8,14 +8,14 @@ mod invariants;
 
 use alloc::vec::Vec;
 
-use self::invariants::Plan;
+use self::invariants::SurveyPlan;
 use super::bucket::{Bucket, Fault, Folder, Listed, Object};
 use super::catalog::{Catalog, Span};
 use super::heartbeat::{HEARTBEATS_MAX, Heartbeat, HeartbeatName};
 use super::interface::Settings;
 use super::name::{Kind, Name, Point, Position, Timeline};
 use super::retention::Expired;
-use super::tasks::{Share, Task};
+use super::tasks::{ScrubSet, Task};
 use super::{losses, merge, retention};
 use crate::time::Duration;
 
@@ -24,8 +24,9 @@ pub(super) const WINDOW: usize = 8_192;
 /// The longest time between surveys, between two readings of an object, and between bases.
 const SURVEY_INTERVAL_MAX: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(86_400);
-/// A survey has so many full segments of each share read, or more if needed; and the most objects.
+/// The size, in full segments, that one survey scrubs of each set, or more if needed.
 const CHECKED_SEGMENTS: u64 = 8;
+/// Most objects of each set that one survey scrubs.
 const CHECKED_MAX: usize = 2_048;
 
 /// The time between surveys.
@@ -55,12 +56,12 @@ pub(super) struct Survey {
     pub(super) bucket_ms: u64,
     pub(super) may_expire: bool,
     pub(super) merged_until: u64,
-    /// For each [`Share`] that is due: the last object that was read, if any.
-    pub(super) checked_until: [Option<Option<Name>>; 2],
+    /// For each [`ScrubSet`] that is due: the last object that was read, if any.
+    pub(super) scrubbed_until: [Option<Option<Name>>; 2],
 }
 
-/// A leader's findings in the bucket.
-pub(super) struct Findings {
+/// What a survey has found in the bucket.
+pub(super) struct SurveyReport {
     pub(super) own: Uploads,
     pub(super) spans: usize,
     pub(super) objects: usize,
@@ -82,7 +83,7 @@ pub(super) enum Uploads {
     None,
     In(OwnSpan),
     /// No base leads to them.
-    Stranded,
+    WithoutBase,
 }
 
 pub(super) struct OwnSpan {
@@ -99,12 +100,12 @@ pub(super) struct OwnSpan {
 
 /// The oldest and the newest of the objects that it is given.
 #[derive(Default)]
-struct Window {
+struct OldestAndNewest {
     objects: Vec<Object>,
     is_partial: bool,
 }
 
-impl Window {
+impl OldestAndNewest {
     fn push(&mut self, object: Object) {
         if self.objects.len() == 3 * WINDOW {
             self.is_partial = true;
@@ -122,9 +123,9 @@ impl Window {
 }
 
 impl Survey {
-    pub(super) fn run(self, bucket: &dyn Bucket, now_ms: u64) -> Result<Findings, Fault> {
-        let mut segments = Window::default();
-        let mut parts = Window::default();
+    pub(super) fn run(self, bucket: &dyn Bucket, now_ms: u64) -> Result<SurveyReport, Fault> {
+        let mut segments = OldestAndNewest::default();
+        let mut parts = OldestAndNewest::default();
         let mut heartbeats = Vec::new();
         let mut count = 0;
         let mut bucket_ms = self.bucket_ms;
@@ -160,11 +161,11 @@ impl Survey {
         let last_ms = catalog.objects.last().map_or(0, |object| object.name.last.time_ms);
         let own = match own.flatten().and_then(|span| self.describe(span, &catalog, bucket_ms)) {
             Some(span) => Uploads::In(span),
-            None if self.uploaded.is_some() => Uploads::Stranded,
+            None if self.uploaded.is_some() => Uploads::WithoutBase,
             None => Uploads::None,
         };
         let count_losses = || losses::count(bucket, &catalog, &heartbeats, self.heartbeat.as_ref());
-        Ok(Findings {
+        Ok(SurveyReport {
             own,
             spans: catalog.spans.len(),
             objects: count,
@@ -213,13 +214,13 @@ impl Survey {
             let survey = self;
             let clocks_ms = [now_ms, bucket_ms];
             let tasks = &tasks[..];
-            Plan { survey, catalog, own, heartbeats, clocks_ms, gone_until, tasks }
+            SurveyPlan { survey, catalog, own, heartbeats, clocks_ms, gone_until, tasks }
                 .check_invariants();
         }
         tasks
     }
 
-    /// The next objects to read of each share, after entry `from`.
+    /// The next objects to read of each scrub set, after entry `from`.
     fn checks(&self, catalog: &Catalog, own: Option<&Span>, from: u64) -> Vec<Task> {
         let newest = own.or(catalog.spans.last()).and_then(|span| span.bases.last());
         let Some(newest) = newest.map(|base| base.parts[0].name) else { return Vec::new() };
@@ -231,13 +232,13 @@ impl Survey {
         let least = CHECKED_SEGMENTS * self.settings.segment_bytes;
         let surveys = millis(round(&self.settings)) / millis(interval(&self.settings)).max(1);
         let needed = current.iter().map(|object| object.bytes).sum::<u64>() / surveys.max(1);
-        let current = self.check(Share::Current, current, least.max(needed));
-        current.into_iter().chain(self.check(Share::Older, older, least)).collect()
+        let current = self.check(ScrubSet::Current, current, least.max(needed));
+        current.into_iter().chain(self.check(ScrubSet::Older, older, least)).collect()
     }
 
-    /// Continues the reading of a share that is due, by about so many bytes.
-    fn check(&self, share: Share, objects: &[&Object], mut bytes: u64) -> Option<Task> {
-        let until = self.checked_until[share as usize]?;
+    /// Continues the reading of a scrub set that is due, by about so many bytes.
+    fn check(&self, set: ScrubSet, objects: &[&Object], mut bytes: u64) -> Option<Task> {
+        let until = self.scrubbed_until[set as usize]?;
         let left = &objects[objects.partition_point(|object| Some(object.name) <= until)..];
         let mut names = Vec::new();
         for object in left.iter().take(CHECKED_MAX) {
@@ -247,7 +248,7 @@ impl Survey {
             bytes = bytes.saturating_sub(object.bytes);
             names.push(object.name);
         }
-        Some(Task::Check { is_last: names.len() == left.len(), names, share })
+        Some(Task::Scrub { is_last: names.len() == left.len(), names, set })
     }
 
     fn describe(&self, span: &Span, catalog: &Catalog, bucket_ms: u64) -> Option<OwnSpan> {

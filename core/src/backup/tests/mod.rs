@@ -1,4 +1,4 @@
-//! The machine's timing and bounds. The modules check what it writes to a bucket in memory.
+//! The state machine's timing and bounds. The modules check what it writes to a bucket in memory.
 
 mod choice;
 mod cluster;

@@ -77,7 +77,8 @@ impl DefragmentationSchedule {
         let is_repeat = !is_new && self.failures == 0;
         let more = if is_repeat { REPEAT_REST * (1 << self.repeats) } else { Duration::ZERO };
         let is_rested = self.rests_until.is_none_or(|until| until + more <= now);
-        let is_worth = is_quiet && waste >= percent(WASTE_PERCENT) || is_converting;
+        let is_wasteful = is_quiet && waste >= percent(WASTE_PERCENT);
+        let is_worth = is_wasteful || is_converting;
         if self.under_way.is_some() || !is_worth || !is_rested {
             return None;
         }
@@ -92,7 +93,7 @@ impl DefragmentationSchedule {
     pub fn check_invariants(&self) {
         assert!(
             (self.under_way.is_some() || !self.is_converting)
-                && (self.rests_until.is_some() || self.failures == 0 && self.removed == 0)
+                && (self.rests_until.is_some() || (self.failures == 0 && self.removed == 0))
                 && (self.conversions == 0) == (self.converts_from == Time::ZERO)
                 && self.repeats <= REPEATS_MAX
                 && self.failures.max(self.conversions) <= RETRIES_MAX,

@@ -8,24 +8,29 @@ use super::{Profile, Settings};
 use crate::ids::MemberId;
 use crate::member::Facts;
 
-/// The sign that this member is a copy. It is displayed with its remedy.
+/// How this member has turned out to run on a copy of a data directory. It is displayed with its
+/// remedy.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Sign<'a> {
+pub(super) enum DetectedCopy<'a> {
+    /// Another process runs as this member, at the URL that the membership has for it.
     OriginalRuns { member: MemberId, url: &'a str },
+    /// Another machine was restored as the same member.
     RestoredTwice { other_name: &'a str },
+    /// This member is at a new address, and its `--join` does not lead to its cluster.
     ClusterUnlisted { url: &'a str },
 }
 
-/// Looks for a sign. A member that `is_located` has told others its URL already.
+/// Tells from the answers whether this member is a copy. A member that `is_located` has told others
+/// its URL already.
 pub(super) fn find<'a>(
     settings: &Settings,
     facts: &Facts,
     contacts: &'a Contacts,
     is_located: bool,
-) -> Option<Sign<'a>> {
+) -> Option<DetectedCopy<'a>> {
     let mut others = contacts.profiles().filter(|other| other.url != settings.url);
     if let Some(original) = others.find(|other| is_original(other, facts, is_located)) {
-        return Some(Sign::OriginalRuns { member: facts.member, url: &original.url });
+        return Some(DetectedCopy::OriginalRuns { member: facts.member, url: &original.url });
     }
     if is_located {
         return None;
@@ -39,7 +44,7 @@ pub(super) fn find<'a>(
 }
 
 fn is_original(other: &Profile, facts: &Facts, is_located: bool) -> bool {
-    if !other.is_member(facts, facts.member.get()) {
+    if !other.is_member(facts, facts.member) {
         return false;
     }
     if !other.is_at_listed_url() {
@@ -57,17 +62,22 @@ fn find_other_restore<'a>(
     settings: &Settings,
     facts: &Facts,
     contacts: &'a Contacts,
-) -> Option<Sign<'a>> {
+) -> Option<DetectedCopy<'a>> {
     if !facts.history.is_restored() || facts.members.len() != 1 {
         return None;
     }
-    let mut twins = contacts.profiles().filter(|other| other.runs_as(facts.cluster, facts.member));
-    let other = twins.find(|twin| twin.name != settings.name || !twin.is_peer(facts))?;
-    Some(Sign::RestoredTwice { other_name: &other.name })
+    let mut with_same_ids =
+        contacts.profiles().filter(|other| other.runs_as(facts.cluster, facts.member));
+    let other = with_same_ids.find(|other| other.name != settings.name || !other.is_peer(facts))?;
+    Some(DetectedCopy::RestoredTwice { other_name: &other.name })
 }
 
 /// A copy for tests has a list of its own.
-fn find_other_list<'a>(own: &[String], facts: &Facts, contacts: &'a Contacts) -> Option<Sign<'a>> {
+fn find_other_list<'a>(
+    own: &[String],
+    facts: &Facts,
+    contacts: &'a Contacts,
+) -> Option<DetectedCopy<'a>> {
     let has_stayed = |other: &Profile| other.is_peer(facts) && other.is_at_listed_url();
     let other = contacts.profiles().find(|other| has_stayed(other))?;
     if !contacts.has_tried(own) {
@@ -82,14 +92,14 @@ fn find_other_list<'a>(own: &[String], facts: &Facts, contacts: &'a Contacts) ->
     if known.any(|address| own.iter().any(|url| without_scheme(url) == address)) {
         return None;
     }
-    Some(Sign::ClusterUnlisted { url: &other.url })
+    Some(DetectedCopy::ClusterUnlisted { url: &other.url })
 }
 
 fn without_scheme(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, rest)| rest)
 }
 
-impl fmt::Display for Sign<'_> {
+impl fmt::Display for DetectedCopy<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::OriginalRuns { member, url } => write!(

@@ -1,8 +1,13 @@
-//! Judges a member by its answers to the leader. A new leader knows nothing, so it counts
-//! silence from its own first question.
+//! Derives a member's health from its answers to the leader. A new leader knows nothing, so it
+//! counts silence from its own first question.
+//!
+//! A member is *in sync* if it follows this leader, has no defect, and has applied all that was
+//! committed at its previous answer. It is *failing* if it is silent, follows another leader or
+//! none, has a defect, or lags without applying anything new.
 
 use super::Profile;
 use super::profile::Defect;
+use crate::ids::MemberId;
 use crate::time::{Duration, Time};
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,18 +33,18 @@ pub(super) struct Health {
 }
 
 impl Health {
-    /// Notes an answer to `leader`, which has committed so many entries.
+    /// Notes an answer to `leader`, which has `committed` entries.
     pub(super) fn on_answer(
         &mut self,
         now: Time,
         asked_at: Time,
         answer: &Profile,
-        leader: u64,
+        leader: MemberId,
         committed: u64,
     ) {
         let has_caught_up = answer.applied >= self.due.unwrap_or(committed);
         let has_advanced = answer.applied > self.applied_max;
-        let follows = answer.leader == leader;
+        let follows = answer.follows(leader);
         let is_sound = follows && answer.defect().is_none();
         let takes_entries = follows && matches!(answer.defect(), None | Some(Defect::DiskLow));
         let is_in_sync = is_sound && has_caught_up;

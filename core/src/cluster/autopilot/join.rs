@@ -8,6 +8,9 @@
 //! | the same, with `--restore-from` | restores it alone if it is the first, or else joins later |
 //! | anything else | waits, and says for what |
 //!
+//! A machine is *listed* if it answers at an address of `--join`. A *caller* is a member that has
+//! connected to this machine. To *found* a cluster is to begin it as one of its first voters.
+//!
 //! Members outside the list count, too, if they connect. So a machine listens before it founds.
 
 use alloc::boxed::Box;
@@ -19,14 +22,14 @@ use alloc::vec::Vec;
 use quorate_proto::etcdserverpb as pb;
 
 use super::contacts::{Contacts, peer_urls};
-use super::leaderless::Findings;
+use super::leaderless::Diagnosis;
 use super::profile::Phase;
 use super::restoration::Restoration;
-use super::wait::{Founding, Joining, Silence, Trace, Wait};
+use super::wait::{ClusterKnownFrom, FoundingObstacle, JoinObstacle, SilentAddress, WaitReason};
 use super::{Input, LOG_INTERVAL, Output, Profile, Reply, Settings, founders, status};
 use crate::address_book::{GREETINGS_MAX, bounded};
 use crate::config::Peer;
-use crate::evidence::{self, Action, Claim, Stance, compare};
+use crate::evidence::{self, Action, PeerPrecedence, Situation, compare};
 use crate::ids::{ClusterId, MemberId};
 use crate::machine::Machine;
 use crate::rng::mix;
@@ -77,7 +80,7 @@ pub struct Join {
     /// `None` after the decision.
     next_at: Option<Time>,
     /// The reason for waiting, and when it was logged.
-    wait: Option<Wait>,
+    wait: Option<WaitReason>,
     logged_at: Time,
     outputs: VecDeque<Output>,
 }
@@ -128,7 +131,7 @@ impl Join {
     pub fn answer(&mut self, asker: &Profile) -> Profile {
         if asker.is_open {
             let urls = core::slice::from_ref(&asker.url);
-            self.note_caller(ClusterId(asker.cluster), MemberId(asker.member), urls);
+            self.note_caller(asker.cluster_id(), asker.member_id(), urls);
         }
         self.own.clone()
     }
@@ -137,12 +140,12 @@ impl Join {
     pub(crate) fn status(&self) -> pb::QuorateClusterStatus {
         let own = &self.own;
         let contacts = &self.contacts;
-        let wait = self.wait.as_ref().unwrap_or(&Wait::FirstAnswers);
+        let wait = self.wait.as_ref().unwrap_or(&WaitReason::FirstAnswers);
         let mut status = status::before_start(&own.name, &wait.to_string());
         let listed = self.settings.addresses.iter();
         status.members.extend(listed.flat_map(|url| status::listed_at(contacts, url)));
         if let Ok(Some(source)) = self.find_cluster() {
-            Findings { own, source, contacts }.complete(&mut status);
+            Diagnosis { own, source, contacts }.complete(&mut status);
             status.retired.clone_from(&source.roster.retired);
         }
         status
@@ -172,6 +175,7 @@ impl Join {
             self.listens_since = now;
             self.contacts.forget();
         }
+        // Each decision renews the agreement to found, so it lapses once a condition fails.
         self.own.founds = 0;
         self.own.restoration.clear();
         match self.decide(now) {
@@ -191,7 +195,7 @@ impl Join {
         self.next_at = Some(now + PAUSE);
     }
 
-    fn log_wait(&mut self, now: Time, wait: Wait) {
+    fn log_wait(&mut self, now: Time, wait: WaitReason) {
         if self.wait.as_ref() == Some(&wait) && now.since(self.logged_at) < LOG_INTERVAL {
             return;
         }
@@ -201,9 +205,9 @@ impl Join {
         self.logged_at = now;
     }
 
-    fn decide(&mut self, now: Time) -> Result<Decision, Wait> {
+    fn decide(&mut self, now: Time) -> Result<Decision, WaitReason> {
         if !self.contacts.has_tried(&self.settings.addresses) {
-            return Err(Wait::FirstAnswers);
+            return Err(WaitReason::FirstAnswers);
         }
         if let Some(newest) = self.find_cluster()?.cloned() {
             self.restoration.on_cluster_found(now);
@@ -217,14 +221,14 @@ impl Join {
             self.outputs.push_back(Output::Restore(decision));
         }
         self.own.restoration = self.restoration.describe(&self.settings.restore);
-        Err(Founding::Restoring { progress: self.own.restoration.clone() }.into())
+        Err(FoundingObstacle::Restoring { progress: self.own.restoration.clone() }.into())
     }
 
     /// The member that knows most of the cluster to join. Listed addresses count before others.
-    fn find_cluster(&self) -> Result<Option<&Profile>, Wait> {
+    fn find_cluster(&self) -> Result<Option<&Profile>, WaitReason> {
         let must_join = |machine: &&Profile| {
             let relation = compare(&self.own.evidence(), &machine.evidence());
-            evidence::decide(Stance::Empty, relation, Claim::None) == Action::Join
+            evidence::decide(Situation::Empty, relation, PeerPrecedence::None) == Action::Join
         };
         let mut running: Vec<_> = self.listed().filter(must_join).collect();
         if running.is_empty() {
@@ -233,14 +237,17 @@ impl Join {
         let Some(one) = running.iter().max_by_key(|member| member.history) else { return Ok(None) };
         let is_peer = |machine: &&Profile| machine.is_in(&one.evidence());
         if let Some(other) = running.iter().find(|member| !is_peer(member)) {
-            return Err(Wait::TwoClusters { one: one.name.clone(), other: other.name.clone() });
+            return Err(WaitReason::TwoClusters {
+                one: one.name.clone(),
+                other: other.name.clone(),
+            });
         }
         let members = self.contacts.profiles().filter(is_peer);
         Ok(members.max_by_key(|member| (member.is_leader(), member.applied)))
     }
 
-    fn join(&mut self, newest: &Profile) -> Result<Decision, Wait> {
-        let cluster = ClusterId(newest.cluster);
+    fn join(&mut self, newest: &Profile) -> Result<Decision, WaitReason> {
+        let cluster = newest.cluster_id();
         let decide = |member: MemberId, has_served: bool| {
             let peers = newest.members.iter().map(peer).collect();
             Ok(Decision { cluster, member, peers, is_founder: false, has_served })
@@ -248,12 +255,12 @@ impl Join {
         if let Some(log) = self.log.filter(|log| log.cluster == cluster) {
             return decide(log.member, !log.is_first);
         }
-        self.check_log_may_go()?;
+        self.check_log_replaceable()?;
         self.ask_to_join(newest);
         if let Some(listed) = newest.member_at(&self.own.url) {
             let member = MemberId(listed.id);
             // The leader has added the ID that this process has chosen.
-            if listed.id == self.own.member {
+            if self.own.has_id_of(listed) {
                 return decide(member, false);
             }
             if newest.has_current_members() && newest.is_continued_by(listed, &self.own) {
@@ -262,13 +269,13 @@ impl Join {
                 return decide(member, !is_late_founder);
             }
         }
-        Err(Wait::Joining(cluster, self.why_not_added(newest)))
+        Err(WaitReason::Joining(cluster, self.why_not_added(newest)))
     }
 
     /// Refuses if the disk has a log that must not be replaced.
-    const fn check_log_may_go(&self) -> Result<(), Wait> {
+    const fn check_log_replaceable(&self) -> Result<(), WaitReason> {
         match self.log {
-            Some(log) if !self.may_replace_log => Err(Wait::LogOfOtherCluster(log.cluster)),
+            Some(log) if !self.may_replace_log => Err(WaitReason::LogOfOtherCluster(log.cluster)),
             _ => Ok(()),
         }
     }
@@ -279,24 +286,24 @@ impl Join {
             self.member_urls = peer_urls(&newest.members).collect();
         }
         // A cluster never takes a removed ID again.
-        if newest.removed == self.own.member {
+        if newest.says_removed(self.own.member_id()) {
             self.own.member = mix(self.own.member).max(1);
         }
     }
 
-    fn why_not_added(&self, newest: &Profile) -> Joining {
+    fn why_not_added(&self, newest: &Profile) -> JoinObstacle {
         let own = &self.own;
         let has_left = newest.has_leader() && newest.member_at(&own.url).is_none();
         if has_left && newest.roster.is_retired(&own.name) {
-            return Joining::Retired { name: own.name.clone() };
+            return JoinObstacle::Retired { name: own.name.clone() };
         }
         if let Some(status) = &newest.status {
-            return Joining::LeaderIsBusy { next: status.next.clone() };
+            return JoinObstacle::LeaderIsBusy { next: status.next.clone() };
         }
-        Joining::NoLeader(Findings { own, source: newest, contacts: &self.contacts }.advice())
+        JoinObstacle::NoLeader(Diagnosis { own, source: newest, contacts: &self.contacts }.advice())
     }
 
-    fn found(&mut self, now: Time) -> Result<Decision, Wait> {
+    fn found(&mut self, now: Time) -> Result<Decision, WaitReason> {
         self.check_all_answer()?;
         let peers = self.choose_founders()?;
         let cluster = ClusterId(founders::cluster_of(peers.iter().map(|peer| peer.id.get())));
@@ -308,17 +315,19 @@ impl Join {
         let own = own.map(|peer| peer.id);
         let own_log = self.log.filter(|log| log.cluster == cluster && Some(log.member) == own);
         if own_log.is_none() {
-            self.check_log_may_go()?;
+            self.check_log_replaceable()?;
         }
+        // A cluster may have outlived all listed machines. Its members need time to connect.
         if now.since(self.listens_since) < LISTENING_MIN.max(self.settings.election_timeout) {
-            return Err(Founding::Listening.into());
+            return Err(FoundingObstacle::Listening.into());
         }
         self.own.founds = cluster.get();
         self.own.founder = own.map_or(0, MemberId::get);
+        // Machines that reach different sets of founders would otherwise found a cluster each.
         self.check_all_agree(cluster)?;
         let member = own.ok_or_else(|| self.wait_for_founders())?;
         if let Some(moved) = self.contacts.profiles().find(|other| other.runs_as(cluster, member)) {
-            return Err(Founding::FounderHasMoved { name: moved.name.clone() }.into());
+            return Err(FoundingObstacle::FounderHasMoved { name: moved.name.clone() }.into());
         }
         let is_first =
             self.fresh_cluster == Some(cluster) || own_log.is_some_and(|log| log.is_first);
@@ -327,37 +336,38 @@ impl Join {
         Ok(Decision { cluster, member, peers, is_founder: true, has_served })
     }
 
-    fn check_all_agree(&self, cluster: ClusterId) -> Result<(), Founding> {
-        for other in self.listed().filter(|machine| machine.member != self.own.member) {
+    fn check_all_agree(&self, cluster: ClusterId) -> Result<(), FoundingObstacle> {
+        for other in self.listed().filter(|machine| machine.member_id() != self.own.member_id()) {
             match other.agreed_cluster() {
                 Some(agreed) if agreed == cluster => {}
-                Some(_) => return Err(Founding::Disagrees { name: other.name.clone() }),
-                None => return Err(Founding::NotReady { name: other.name.clone() }),
+                Some(_) => return Err(FoundingObstacle::Disagrees { name: other.name.clone() }),
+                None => return Err(FoundingObstacle::NotReady { name: other.name.clone() }),
             }
         }
         Ok(())
     }
 
-    fn wait_for_founders(&self) -> Founding {
+    fn wait_for_founders(&self) -> FoundingObstacle {
         match self.contacts.profiles().find(|machine| !machine.restoration.is_empty()) {
-            Some(Profile { name, restoration, .. }) => {
-                Founding::OtherRestores { name: name.clone(), progress: restoration.clone() }
-            }
-            None => Founding::OtherFounders,
+            Some(Profile { name, restoration, .. }) => FoundingObstacle::OtherRestores {
+                name: name.clone(),
+                progress: restoration.clone(),
+            },
+            None => FoundingObstacle::OtherFounders,
         }
     }
 
     /// A silent machine may be the last one with data.
-    fn check_all_answer(&self) -> Result<(), Founding> {
+    fn check_all_answer(&self) -> Result<(), FoundingObstacle> {
         let listed = self.settings.addresses.iter();
-        let failures: Vec<Silence> = listed.filter_map(|url| self.silence_at(url)).collect();
+        let failures: Vec<SilentAddress> = listed.filter_map(|url| self.silence_at(url)).collect();
         if failures.is_empty() {
             return Ok(());
         }
-        Err(Founding::Silent(failures))
+        Err(FoundingObstacle::Silent(failures))
     }
 
-    fn silence_at(&self, url: &str) -> Option<Silence> {
+    fn silence_at(&self, url: &str) -> Option<SilentAddress> {
         let replies = self.contacts.replies(url);
         // The other addresses of a machine's own name, such as that for IPv6, are its own.
         if replies.iter().filter_map(Reply::profile).any(|machine| machine.url == url) {
@@ -365,24 +375,27 @@ impl Join {
         }
         replies.iter().find_map(|reply| match reply {
             Reply::Profile(_) => None,
-            Reply::Unsupported => Some(Silence::Unsupported { url: url.into() }),
-            Reply::Failed(why) => Some(Silence::Failed { url: url.into(), why: why.clone() }),
+            Reply::Unsupported => Some(SilentAddress::Unsupported { url: url.into() }),
+            Reply::Failed(why) => Some(SilentAddress::Failed { url: url.into(), why: why.clone() }),
         })
     }
 
     /// The first of the listed machines, unless one of them has chosen already.
-    fn choose_founders(&self) -> Result<Vec<Peer>, Founding> {
+    fn choose_founders(&self) -> Result<Vec<Peer>, FoundingObstacle> {
         if let Some(first) = self.listed().find(|machine| machine.is_open) {
-            return self.follow_choice(first);
+            return self.founders_chosen_by(first);
         }
         let Settings { initial_voters, token, restore, .. } = &self.settings;
         let mut urls: Vec<&String> = self.listed().map(|machine| &machine.url).collect();
         urls.sort_by_key(|url| founders::natural_order(url));
         urls.dedup();
         if urls.len() < *initial_voters {
-            return Err(Founding::TooFewMachines { wanted: *initial_voters, found: urls.len() });
+            return Err(FoundingObstacle::TooFewMachines {
+                wanted: *initial_voters,
+                found: urls.len(),
+            });
         }
-        let reached = urls.into_iter().take(*initial_voters).map(|url| self.reach(url));
+        let reached = urls.into_iter().take(*initial_voters).map(|url| self.find_reached(url));
         let mut reached = reached.collect::<Result<Vec<_>, _>>()?;
         // Machines that each read the backup could find different states in it.
         if self.restores() {
@@ -393,41 +406,44 @@ impl Join {
     }
 
     /// The founders with which `first` has opened, once a machine lists them all.
-    fn follow_choice(&self, first: &Profile) -> Result<Vec<Peer>, Founding> {
+    fn founders_chosen_by(&self, first: &Profile) -> Result<Vec<Peer>, FoundingObstacle> {
         let name = first.name.clone();
         if self.restores() {
-            return Err(Founding::BegunWithoutBackup { name });
+            return Err(FoundingObstacle::BegunWithoutBackup { name });
         }
         let lists_all = |other: &&Profile| founders::have_founded(&other.members, other.cluster);
-        let source = self.listed().find(lists_all).ok_or(Founding::Begun { name })?;
+        let source = self.listed().find(lists_all).ok_or(FoundingObstacle::Begun { name })?;
         let founder = |member: &pb::Member| founders::founder(member.id, member.peer_ur_ls.clone());
         Ok(source.members.iter().map(founder).collect())
     }
 
     /// The listed machine that advertises this URL, if the URL leads to it. Members use only that.
-    fn reach(&self, url: &str) -> Result<&Profile, Founding> {
+    fn find_reached(&self, url: &str) -> Result<&Profile, FoundingObstacle> {
         if url == self.own.url {
             return Ok(&self.own);
         }
         let replies = self.contacts.replies(url);
         if replies.is_empty() {
-            return Err(Founding::Asking { url: url.into() });
+            return Err(FoundingObstacle::Asking { url: url.into() });
         }
         let is_meant = |found: &&Profile| {
-            found.url == url && self.listed().any(|machine| machine.member == found.member)
+            found.url == url
+                && self.listed().any(|machine| machine.member_id() == found.member_id())
         };
         replies.iter().filter_map(Reply::profile).find(is_meant).ok_or_else(|| {
             let failure = self.contacts.failure_at(url).map(String::from);
-            Founding::NotReached { url: url.into(), failure }
+            FoundingObstacle::NotReached { url: url.into(), failure }
         })
     }
 
     /// Refuses if this machine has met a cluster, apart from these founders of the `new` one.
-    fn check_no_cluster(&self, new: ClusterId, founders: &[Peer]) -> Result<(), Founding> {
+    fn check_no_cluster(&self, new: ClusterId, founders: &[Peer]) -> Result<(), FoundingObstacle> {
         let restores = self.restores();
-        let exists = |cluster, trace| Err(Founding::ClusterExists { cluster, trace, restores });
+        let exists = |cluster, known_from| {
+            Err(FoundingObstacle::ClusterExists { cluster, known_from, restores })
+        };
         if let Some(former) = &self.former {
-            return exists(ClusterId(former.cluster), Trace::FormerMembership);
+            return exists(ClusterId(former.cluster), ClusterKnownFrom::FormerMembership);
         }
         if restores && self.are_known_members_empty() {
             return Ok(());
@@ -435,11 +451,11 @@ impl Join {
         for &(cluster, member) in self.callers.values() {
             let is_founder = cluster == new && founders.iter().any(|founder| founder.id == member);
             if !is_founder {
-                return exists(cluster, Trace::Caller);
+                return exists(cluster, ClusterKnownFrom::Caller);
             }
         }
         if let Phase::Empty { joins: Some(cluster), .. } = self.own.phase() {
-            return exists(cluster, Trace::EarlierAnswer);
+            return exists(cluster, ClusterKnownFrom::EarlierAnswer);
         }
         Ok(())
     }
@@ -471,6 +487,7 @@ impl Machine for Join {
             }
             Input::Restored(outcome) => {
                 self.restoration.handle_outcome(now, outcome);
+                // A restore takes long, and a cluster may have appeared since the last answers.
                 if self.restoration.is_staged(now) {
                     self.contacts.forget();
                 }

@@ -14,7 +14,7 @@ use super::Profile;
 use super::contacts::Contacts;
 use super::founders::natural_order;
 use super::status::{cause_of_silence, label};
-use crate::evidence::{Action, Claim, Relation, Stance, compare, decide};
+use crate::evidence::{Action, PeerPrecedence, Relation, Situation, compare, decide};
 use crate::ids::MemberId;
 
 /// The data that an operator is willing to give up for a recovery.
@@ -43,15 +43,15 @@ pub(super) enum Advice {
     Restore,
 }
 
-/// The findings of one machine.
-pub(super) struct Findings<'a> {
+/// The answers that one machine has got, from which it tells why there is no leader.
+pub(super) struct Diagnosis<'a> {
     pub(super) own: &'a Profile,
     /// The member whose list of members counts. It is `own` if that has data.
     pub(super) source: &'a Profile,
     pub(super) contacts: &'a Contacts,
 }
 
-impl Findings<'_> {
+impl Diagnosis<'_> {
     fn answers(&self) -> impl Iterator<Item = &Profile> {
         let cluster = self.source.evidence();
         let all = [self.own].into_iter().chain(self.contacts.profiles());
@@ -59,7 +59,7 @@ impl Findings<'_> {
     }
 
     fn answer_of(&self, member: &Member) -> Option<&Profile> {
-        self.answers().find(|answer| answer.member == member.id)
+        self.answers().find(|answer| answer.has_id_of(member))
     }
 
     fn voters(&self) -> impl Iterator<Item = &Member> {
@@ -67,8 +67,8 @@ impl Findings<'_> {
     }
 
     /// A member that leads, or follows another than this one.
-    fn led(&self) -> Option<&Profile> {
-        self.answers().find(|answer| answer.has_leader() && answer.leader != self.own.member)
+    fn find_member_with_leader(&self) -> Option<&Profile> {
+        self.answers().find(|answer| answer.has_leader() && !answer.follows(self.own.member_id()))
     }
 
     fn is_unsupported(&self, member: &Member) -> bool {
@@ -95,7 +95,9 @@ impl Findings<'_> {
 
     fn is_majority_lost(&self) -> bool {
         let lost = self.voters().filter(|voter| self.is_lost(voter)).count();
-        self.source.has_begun() && self.led().is_none() && self.blocks_elections(lost)
+        self.source.has_begun()
+            && self.find_member_with_leader().is_none()
+            && self.blocks_elections(lost)
     }
 
     /// A voter or spare that does not answer, and may have newer data than those that do.
@@ -109,10 +111,12 @@ impl Findings<'_> {
 
     /// The member from which a recovery loses least.
     fn newest(&self) -> Option<&Profile> {
-        let votes = |answer: &Profile| self.voters().any(|voter| voter.id == answer.member);
+        let votes = |answer: &Profile| self.voters().any(|voter| answer.has_id_of(voter));
         let mut usable: Vec<_> = self.answers().filter(|answer| answer.has_usable_data()).collect();
         // Members with equal data must agree on one of them.
-        usable.sort_by_key(|answer| (!votes(answer), natural_order(&answer.name), answer.member));
+        usable.sort_by_key(|answer| {
+            (!votes(answer), natural_order(&answer.name), answer.member_id())
+        });
         usable.into_iter().reduce(|best, other| if is_older(best, other) { other } else { best })
     }
 
@@ -126,8 +130,8 @@ impl Findings<'_> {
     }
 
     pub(super) fn advice(&self) -> Advice {
-        if let Some(led) = self.led() {
-            return Advice::LeaderUnheard { url: led.leader_url().cloned() };
+        if let Some(find_member_with_leader) = self.find_member_with_leader() {
+            return Advice::LeaderUnheard { url: find_member_with_leader.leader_url().cloned() };
         }
         if self.is_majority_lost() {
             return self.advice_after_loss();
@@ -166,7 +170,7 @@ impl Findings<'_> {
         status.is_majority_lost = self.is_majority_lost();
         if let Some(newest) = self.newest() {
             status.newest_name.clone_from(&newest.name);
-            status.newest_id = newest.member;
+            status.newest_id = newest.member_id().get();
         }
     }
 
@@ -179,7 +183,7 @@ impl Findings<'_> {
             return Err("this member has no usable data".into());
         }
         let refuse = || Err(format!("the cluster {}", self.advice()));
-        if self.led().is_some() {
+        if self.find_member_with_leader().is_some() {
             return refuse();
         }
         if force == Force::OverNewerData {
@@ -191,7 +195,9 @@ impl Findings<'_> {
             return refuse();
         }
         // A copy of this member has its ID, too.
-        let is_other = |it: &&Profile| it.member != self.own.member || it.url != self.own.url;
+        let is_other = |machine: &&Profile| {
+            machine.member_id() != self.own.member_id() || machine.url != self.own.url
+        };
         if let Some(newest) = self.newest().filter(is_other) {
             return Err(format!("recover {}, whose data is at least as new", newest.name));
         }
@@ -201,7 +207,7 @@ impl Findings<'_> {
     /// That member may be damaged, may still be starting, or may have another history.
     fn check_nothing_given_up(&self, other: &Profile) -> Result<(), String> {
         let relation = compare(&self.own.evidence(), &other.evidence());
-        if decide(Stance::Recovering, relation, Claim::None) != Action::Refuse {
+        if decide(Situation::Recovering, relation, PeerPrecedence::None) != Action::Refuse {
             return Ok(());
         }
         let hindrance = match relation {

@@ -6,6 +6,9 @@
 //!                      v | profiles of other machines             v |
 //! ```
 //!
+//! A *machine* is a host with a Quorate process, which need not be a member yet. A *spare* is a
+//! learner that the autopilot may promote.
+//!
 //! Machines exchange one kind of message beside Raft: each sends its [`Profile`], and gets that of
 //! the other. [`Join`] takes the place of [`Start`](crate::start::Start). [`Autopilot`] runs as
 //! long as the member does, and changes the membership while that leads.

@@ -9,14 +9,17 @@ use quorate_proto::etcdserverpb::Member;
 
 use super::Profile;
 use super::contacts::Contacts;
+use crate::ids::MemberId;
 use crate::member::Facts;
 
 /// Entries that a member may lack in one answer: under load, some are always on their way.
 const LAG_MAX: u64 = 1_000;
 
-/// The entries that each member lacked when its last answer arrived.
 #[derive(Debug, Default)]
-pub(super) struct Overview(BTreeMap<u64, u64>);
+pub(super) struct Overview {
+    /// The entries that each member lacked when its last answer arrived.
+    lags: BTreeMap<MemberId, u64>,
+}
 
 impl Overview {
     pub(super) fn note_answers<'a>(
@@ -25,9 +28,10 @@ impl Overview {
         answers: impl Iterator<Item = &'a Profile>,
     ) {
         for answer in answers.filter(|answer| answer.is_peer(facts)) {
-            self.0.insert(answer.member, facts.committed.get().saturating_sub(answer.applied));
+            self.lags
+                .insert(answer.member_id(), facts.committed.get().saturating_sub(answer.applied));
         }
-        self.0.retain(|id, _| facts.members.iter().any(|member| member.id == *id));
+        self.lags.retain(|id, _| facts.members.iter().any(|member| member.id == id.get()));
     }
 
     pub(super) fn condition(
@@ -38,7 +42,8 @@ impl Overview {
         member: &Member,
     ) -> String {
         let mut answers = [own].into_iter().chain(contacts.at(&member.peer_ur_ls));
-        let Some(answer) = answers.find(|answer| answer.is_member(facts, member.id)) else {
+        let Some(answer) = answers.find(|answer| answer.is_member(facts, MemberId(member.id)))
+        else {
             return describe_absence(contacts, member);
         };
         if !answer.defect.is_empty() {
@@ -47,7 +52,7 @@ impl Overview {
         if !answer.has_leader() {
             return "hears no leader".into();
         }
-        match self.0.get(&member.id) {
+        match self.lags.get(&MemberId(member.id)) {
             Some(lag) if *lag > LAG_MAX => format!("{lag} entries behind"),
             _ => "healthy".into(),
         }

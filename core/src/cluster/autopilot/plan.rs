@@ -8,6 +8,10 @@
 //! 5. A dead voter is removed for a spare, a spare is promoted, or a surplus voter is removed. A
 //!    voter that answers and cannot work counts as dead.
 //! 6. A spare that is gone is removed, and a newcomer becomes a spare.
+//!
+//! The *roster* is a replicated record of the wanted number of voters, and of the *managed*
+//! members, which alone the autopilot may change. A *spare* is a managed learner, and a *newcomer*
+//! an empty machine that asks to be added. A member is *retired* if an operator wants it taken out.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -19,7 +23,7 @@ use quorate_proto::etcdserverpb::Member;
 use super::contacts::Contacts;
 use super::founders::{are_founders, natural_order};
 use super::health::Health;
-use super::reason::{Death, Pause, Reason};
+use super::reason::{PauseReason, ReplacementCause, StepReason};
 use super::size::{has_size, voters_wanted};
 use super::{Profile, Settings};
 use crate::ids::MemberId;
@@ -40,56 +44,57 @@ pub(super) enum Action {
     SetRoster(Roster),
 }
 
-pub(super) type Planned<'a> = (Action, Reason<'a>);
+pub(super) type PlannedStep<'a> = (Action, StepReason<'a>);
 
-/// All that a leader knows.
-pub(super) struct Plan<'a> {
+/// Chooses a step from all that a leader knows.
+pub(super) struct Planner<'a> {
     pub(super) now: Time,
     pub(super) settings: &'a Settings,
     pub(super) facts: &'a Facts,
     pub(super) own: &'a Profile,
     pub(super) contacts: &'a Contacts,
-    pub(super) health: &'a BTreeMap<u64, Health>,
+    pub(super) health: &'a BTreeMap<MemberId, Health>,
     /// The spares that stay although they are silent.
     pub(super) kept_spares: &'a [MemberId],
     /// The number of voters that a client wants.
     pub(super) resize: Option<u32>,
 }
 
-impl Plan<'_> {
-    pub(super) fn next(&self) -> Option<Planned<'_>> {
+impl Planner<'_> {
+    pub(super) fn next(&self) -> Option<PlannedStep<'_>> {
+        // A member that was not asked yet may turn out to be a reason to pause.
         if self.pause().is_some() || !self.has_asked_all() {
             return None;
         }
-        self.keep_roster()
+        self.update_roster()
             .or_else(|| self.follow_request())
             .or_else(|| self.managed().find_map(|member| self.follow_move(member)))
-            .or_else(|| self.dismiss_retired())
-            .or_else(|| self.keep_size())
+            .or_else(|| self.remove_retired())
+            .or_else(|| self.adjust_voters())
             .or_else(|| self.drop_spare())
             .or_else(|| self.newcomers().find_map(|newcomer| self.add(newcomer)))
     }
 
     pub(super) fn has_asked_all(&self) -> bool {
-        self.facts.members.iter().all(|member| self.health.contains_key(&member.id))
+        self.facts.members.iter().all(|member| self.health.contains_key(&MemberId(member.id)))
     }
 
-    pub(super) fn pause(&self) -> Option<Pause<'_>> {
+    pub(super) fn pause(&self) -> Option<PauseReason<'_>> {
         let mut members = self.facts.members.iter();
         if let Some(old) = members.find(|member| self.health(member).is_unsupported) {
-            return Some(Pause::Unsupported(old));
+            return Some(PauseReason::Unsupported(old));
         }
         if self.facts.apply_rules == ApplyRules::Etcd {
-            return Some(Pause::RulesOfEtcd);
+            return Some(PauseReason::RulesOfEtcd);
         }
         if self.has_roster() {
             let manual = self.managed().find(|member| self.health(member).has_join == Some(false));
-            return manual.map(Pause::WithoutJoin);
+            return manual.map(PauseReason::WithoutJoin);
         }
         // The first roster takes all voters. Founders have shown that they run with --join.
         self.facts.voters().find_map(|voter| match self.health(voter).has_join {
-            Some(false) => Some(Pause::WithoutJoin(voter)),
-            None if !are_founders(self.facts) => Some(Pause::Unanswered(voter)),
+            Some(false) => Some(PauseReason::WithoutJoin(voter)),
+            None if !are_founders(self.facts) => Some(PauseReason::Unanswered(voter)),
             _ => None,
         })
     }
@@ -98,20 +103,20 @@ impl Plan<'_> {
         self.managed().next().is_some()
     }
 
-    fn keep_roster(&self) -> Option<Planned<'_>> {
+    fn update_roster(&self) -> Option<PlannedStep<'_>> {
         let roster = &*self.facts.roster;
         // This member may have applied the roster's entry with a release that ignores it.
         let mut earlier = self.answers().filter(|answer| answer.applied <= self.own.applied);
         if let Some(answer) = earlier.find(|answer| answer.roster.version > roster.version) {
-            return Some((Action::SetRoster(answer.roster.clone()), Reason::NewerRoster));
+            return Some((Action::SetRoster(answer.roster.clone()), StepReason::NewerRoster));
         }
         if !self.has_roster() {
             let voters = self.own.count_voters().max(self.settings.initial_voters) as u32;
             let ids = self.facts.voters().map(|voter| voter.id);
-            return Some((self.set_roster(voters, ids), Reason::FirstRoster { voters }));
+            return Some((self.set_roster(voters, ids), StepReason::FirstRoster { voters }));
         }
         let voters = self.resize.filter(|voters| !has_size(self.facts, *voters))?;
-        Some((self.set_size(voters), Reason::Resize { voters }))
+        Some((self.set_size(voters), StepReason::Resize { voters }))
     }
 
     fn set_size(&self, voters: u32) -> Action {
@@ -147,11 +152,11 @@ impl Plan<'_> {
         id != 0 && members.iter().all(|member| member.id != id) && !removed.contains(&MemberId(id))
     }
 
-    fn follow_move<'a>(&'a self, member: &'a Member) -> Option<Planned<'a>> {
+    fn follow_move<'a>(&'a self, member: &'a Member) -> Option<PlannedStep<'a>> {
         let own = self.is_leader_reached().then_some(self.own);
         let others = self.contacts.reachable().filter(|machine| machine.url != self.own.url);
         let machines = others.chain(own);
-        let places = machines.filter(|machine| machine.is_member(self.facts, member.id));
+        let places = machines.filter(|machine| machine.is_member(self.facts, MemberId(member.id)));
         // If two processes have one ID, the unlisted process stops by itself.
         let is_listed = |place: &Profile| member.peer_ur_ls.contains(&place.url);
         let place = places.max_by_key(|place| (is_listed(place), place.applied))?;
@@ -162,7 +167,7 @@ impl Plan<'_> {
         if let Some(holder) = self.own.member_at(url) {
             return self.release_url(holder, url);
         }
-        Some((set_urls(member, vec![url.clone()]), Reason::Moved { member, url }))
+        Some((set_urls(member, vec![url.clone()]), StepReason::Moved { member, url }))
     }
 
     /// Whether this leader is known to be at the URL that it names. An outdated flag would
@@ -172,30 +177,31 @@ impl Plan<'_> {
         if own.is_at_listed_url() {
             return true;
         }
-        let mut peers = self.answers().filter(|answer| answer.member != own.member).peekable();
+        let mut peers =
+            self.answers().filter(|answer| answer.member_id() != own.member_id()).peekable();
         if peers.peek().is_some() || own.count_voters() > 1 {
             return peers
-                .any(|peer| peer.leader == own.member && peer.reached_leader_at == own.url);
+                .any(|peer| peer.follows(own.member_id()) && peer.reached_leader_at == own.url);
         }
         // The only voter has nobody to ask but itself.
         let mut found = self.contacts.at(core::slice::from_ref(&own.url));
-        found.any(|machine| machine.is_member(self.facts, own.member))
+        found.any(|machine| machine.is_member(self.facts, own.member_id()))
     }
 
     /// No two members may have the same URL. The member stays, since it may have moved.
-    fn release_url<'a>(&self, holder: &'a Member, url: &'a str) -> Option<Planned<'a>> {
+    fn release_url<'a>(&self, holder: &'a Member, url: &'a str) -> Option<PlannedStep<'a>> {
         if !self.is_managed(holder) {
             return None;
         }
-        Some((set_urls(holder, Vec::new()), Reason::UrlVacated { holder, url }))
+        Some((set_urls(holder, Vec::new()), StepReason::UrlVacated { holder, url }))
     }
 
-    fn keep_size(&self) -> Option<Planned<'_>> {
+    fn adjust_voters(&self) -> Option<PlannedStep<'_>> {
         let voters = self.own.count_voters();
         let wanted = voters_wanted(self.facts);
         let (change, reason) = if voters > wanted {
             let voter = self.choose_surplus()?;
-            (removal(voter), Reason::Surplus { voter, voters, wanted })
+            (removal(voter), StepReason::Surplus { voter, voters, wanted })
         } else {
             self.replace_or_promote(wanted - voters)?
         };
@@ -205,47 +211,48 @@ impl Plan<'_> {
         // The wanted size would follow the change, and so undo it or shrink the cluster.
         if !has_size(self.facts, wanted as u32) {
             let voters = wanted as u32;
-            return Some((self.set_size(voters), Reason::GrownByHand { voters }));
+            return Some((self.set_size(voters), StepReason::GrownByHand { voters }));
         }
         Some((Action::Change(change), reason))
     }
 
     /// Whether the voters that keep up are a quorum after this change.
     pub(super) fn is_safe(&self, change: &Change) -> bool {
-        let keeps_up =
-            |id: MemberId| self.health.get(&id.get()).is_some_and(|health| health.keeps_up);
+        let keeps_up = |id: MemberId| self.health.get(&id).is_some_and(|health| health.keeps_up);
         keeps_quorum(&self.facts.members, change, keeps_up)
     }
 
     /// A dead voter is removed first: as long as it counts, a promotion raises the quorum.
-    fn replace_or_promote(&self, missing: usize) -> Option<(Change, Reason<'_>)> {
-        let mut ready: Vec<_> = self.successors().filter(|spare| self.is_stable(spare)).collect();
+    fn replace_or_promote(&self, missing: usize) -> Option<(Change, StepReason<'_>)> {
+        let mut ready: Vec<_> =
+            self.promotable_spares().filter(|spare| self.is_stable(spare)).collect();
         ready.sort_by_key(|spare| natural_order(&spare.name));
         let dead =
-            self.managed_voters().find_map(|voter| Some((voter, self.cause_of_death(voter)?)));
+            self.managed_voters().find_map(|voter| Some((voter, self.replacement_cause(voter)?)));
+        // Spares fill the missing seats first. Only a further one can replace a dead voter.
         let has_replacement = ready.len() > missing;
         if has_replacement && let Some((dead, cause)) = dead {
-            return Some((removal(dead), Reason::Dead(dead, cause)));
+            return Some((removal(dead), StepReason::Dead(dead, cause)));
         }
         let spare = *ready.first()?;
         let promotion = Change::Promote(MemberId(spare.id));
         if missing > 0 {
-            return Some((promotion, Reason::VoterMissing { spare }));
+            return Some((promotion, StepReason::VoterMissing { spare }));
         }
-        Some((promotion, Reason::VoterRetired { spare, voter: self.retired_voter()? }))
+        Some((promotion, StepReason::VoterRetired { spare, voter: self.retired_voter()? }))
     }
 
-    fn cause_of_death(&self, voter: &Member) -> Option<Death> {
+    fn replacement_cause(&self, voter: &Member) -> Option<ReplacementCause> {
         let health = self.health(voter);
         if let Some(silence) = health.silence(self.now) {
             // A founder has no name until it has served.
             let is_back =
                 voter.name.is_empty() || self.spares().any(|spare| spare.name == voter.name);
             if voter.peer_ur_ls.is_empty() && is_back {
-                return Some(Death::BackWithoutData);
+                return Some(ReplacementCause::BackWithoutData);
             }
             if silence >= self.settings.replace_after {
-                return Some(Death::Silent);
+                return Some(ReplacementCause::Silent);
             }
         }
         // A sound member may look bad in a few answers, however short --replace-after is.
@@ -253,10 +260,10 @@ impl Plan<'_> {
             return None;
         }
         if self.is_retired(voter) {
-            return Some(Death::Retired);
+            return Some(ReplacementCause::Retired);
         }
         let is_overdue = health.time_failing(self.now) >= Some(self.settings.replace_after);
-        is_overdue.then_some(Death::Failing)
+        is_overdue.then_some(ReplacementCause::Failing)
     }
 
     /// A voter that does not work, or else the last by name if all others keep up. A StatefulSet
@@ -280,9 +287,9 @@ impl Plan<'_> {
         others.all(|voter| self.is_stable(voter)).then_some(last)
     }
 
-    fn drop_spare(&self) -> Option<Planned<'_>> {
+    fn drop_spare(&self) -> Option<PlannedStep<'_>> {
         let gone = self.spares().find(|spare| self.is_gone(spare))?;
-        Some((Action::Change(removal(gone)), Reason::SpareGone(gone)))
+        Some((Action::Change(removal(gone)), StepReason::SpareGone(gone)))
     }
 
     /// A spare that answers stays, however long its snapshot takes. It blocks no other.
@@ -298,8 +305,9 @@ impl Plan<'_> {
         self.is_silent_for(spare, limit)
     }
 
-    fn add<'a>(&'a self, newcomer: &'a Profile) -> Option<Planned<'a>> {
-        let Profile { member: id, name, url, .. } = newcomer;
+    fn add<'a>(&'a self, newcomer: &'a Profile) -> Option<PlannedStep<'a>> {
+        let Profile { name, url, .. } = newcomer;
+        let id = newcomer.member_id();
         if let Some(holder) = self.own.member_at(url) {
             if self.own.is_continued_by(holder, newcomer) {
                 return None;
@@ -309,13 +317,13 @@ impl Plan<'_> {
         if self.spares().count() >= SPARES_MAX {
             return None;
         }
-        let reason = Reason::Newcomer { name, url };
+        let reason = StepReason::Newcomer { name, url };
         // The roster comes first, or the member would count as added by hand.
-        if !self.facts.roster.contains(MemberId(*id)) {
-            return Some((self.set_roster(self.facts.roster.voters, [*id]), reason));
+        if !self.facts.roster.contains(id) {
+            return Some((self.set_roster(self.facts.roster.voters, [id.get()]), reason));
         }
         let record = MemberRecord {
-            id: *id,
+            id: id.get(),
             name: name.clone(),
             peer_urls: vec![url.clone()],
             is_learner: true,
@@ -329,7 +337,7 @@ impl Plan<'_> {
         self.contacts
             .reachable()
             .filter(|machine| machine.asks_to_join(self.facts.cluster))
-            .filter(|machine| self.is_free(machine.member))
+            .filter(|machine| self.is_free(machine.member_id().get()))
             .filter(|machine| !self.facts.roster.is_retired(&machine.name))
     }
 
@@ -339,11 +347,11 @@ impl Plan<'_> {
 
     pub(super) fn answer_of(&self, member: &Member) -> Option<&Profile> {
         let mut all = [self.own].into_iter().chain(self.contacts.profiles());
-        all.find(|answer| answer.is_member(self.facts, member.id))
+        all.find(|answer| answer.is_member(self.facts, MemberId(member.id)))
     }
 
     pub(super) fn health(&self, member: &Member) -> Health {
-        self.health.get(&member.id).copied().unwrap_or_default()
+        self.health.get(&MemberId(member.id)).copied().unwrap_or_default()
     }
 
     pub(super) fn is_managed(&self, member: &Member) -> bool {
@@ -363,7 +371,7 @@ impl Plan<'_> {
     }
 
     /// The spares that may get a vote.
-    pub(super) fn successors(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn promotable_spares(&self) -> impl Iterator<Item = &Member> {
         self.spares().filter(|spare| !self.is_retired(spare))
     }
 

@@ -1,4 +1,15 @@
-//! The message in which a machine describes itself.
+//! The one message that machines exchange beside Raft: the sender's description of itself.
+//!
+//! ```text
+//!   asker -- its profile, with the commands of its clients ----------------> answerer
+//!   asker <-- the answerer's profile, with news of the asker's removal ------'
+//! ```
+//!
+//! A *machine* is a host with a Quorate process. It is *open* if it runs as a member, and *empty*
+//! if it has no data yet. A *founder* is one of the members with which a cluster begins.
+//!
+//! Invariant: releases exchange profiles with each other, so a field's tag and encoding never
+//! change. That is why IDs are bare numbers here, with 0 for none. Read them by the typed methods.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -36,10 +47,11 @@ pub(super) enum Phase {
 /// The reason why a member cannot serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Defect {
-    /// It is fenced.
+    /// It is fenced: its data differs from the others', or cannot be read.
     Damaged,
     /// It gets entries only while too few others have space.
     DiskLow,
+    /// It has not published its client URLs yet.
     AwaitsData,
     /// One that only a later release knows.
     Unknown,
@@ -70,88 +82,109 @@ impl Defect {
 /// A machine's description of itself, as a question or an answer. Untrusted.
 #[derive(Clone, PartialEq, Message)]
 pub struct Profile {
+    // Who the sender is.
+    /// Its `--name`.
     #[prost(string, tag = "1")]
     pub(super) name: String,
     /// Its peer URL. It is empty without `--join`, and while the machine may be a member's copy.
     #[prost(string, tag = "2")]
     pub(super) url: String,
+    /// Whether it runs as a member. If not, it has no data, and asks to become `member` of
+    /// `cluster`.
+    #[prost(bool, tag = "4")]
+    pub(super) is_open: bool,
+    /// Read as [`cluster_id`](Self::cluster_id).
+    #[prost(fixed64, tag = "5")]
+    pub(super) cluster: u64,
+    /// Read as [`member_id`](Self::member_id).
+    #[prost(fixed64, tag = "6")]
+    pub(super) member: u64,
+
+    // Its settings and its release.
     /// Whether it runs with `--join`.
     #[prost(bool, tag = "3")]
     pub(super) has_join: bool,
-    /// Whether it runs as a member. If not, it asks to become `member` of `cluster`.
-    #[prost(bool, tag = "4")]
-    pub(super) is_open: bool,
-    #[prost(fixed64, tag = "5")]
-    pub(super) cluster: u64,
-    #[prost(fixed64, tag = "6")]
-    pub(super) member: u64,
-    /// The cluster that it agrees to found; 0 if it knows of data, or still waits for an address.
-    #[prost(fixed64, tag = "7")]
-    pub(super) founds: u64,
-    #[prost(message, repeated, tag = "8")]
-    pub(super) members: Vec<pb::Member>,
-    #[prost(message, required, tag = "9")]
-    pub(super) roster: Roster,
-    #[prost(uint64, tag = "10")]
-    pub(super) applied: u64,
-    /// Its leader; 0 for none.
-    #[prost(fixed64, tag = "11")]
-    pub(super) leader: u64,
-    /// Why it cannot serve; empty if it can.
-    #[prost(string, tag = "12")]
-    pub(super) defect: String,
-    /// In an answer: the asker's ID, if that member was removed.
-    #[prost(fixed64, tag = "13")]
-    pub(super) removed: u64,
-    /// In a question to the leader: the number of voters that a client wants.
-    #[prost(uint32, optional, tag = "14")]
-    pub(super) resize: Option<u32>,
-    /// The leader's status.
-    #[prost(message, optional, tag = "15")]
-    pub(super) status: Option<pb::QuorateClusterStatus>,
-    /// Tells clusters with one ID apart, as [`HistoryId`](crate::start::HistoryId) does; 0 if it is
-    /// not known.
-    #[prost(fixed64, tag = "16")]
-    pub(super) history: u64,
-    /// It changes when a member is recovered.
-    #[prost(fixed64, tag = "17")]
-    pub(super) timeline: u64,
-    /// Its `--join`.
+    /// The addresses of its `--join`.
     #[prost(string, repeated, tag = "18")]
     pub(super) addresses: Vec<String>,
-    /// The founder that this process has agreed to become; 0 for none.
-    #[prost(fixed64, tag = "19")]
-    pub(super) founder: u64,
-    /// Its share of the random IDs of a new cluster; 0 from an earlier release.
-    #[prost(fixed64, tag = "20")]
-    pub(super) nonce: u64,
-    /// In an answer: the record of its data directory.
-    #[prost(message, optional, tag = "21")]
-    pub(crate) identity: Option<Identity>,
-    /// In a question to the leader: names, each with whether a client wants it retired.
-    #[prost(btree_map = "string, bool", tag = "22")]
-    pub(super) retirements: BTreeMap<String, bool>,
-    /// Whether its release keeps retired names in the roster.
-    #[prost(bool, tag = "23")]
-    pub(super) knows_retirement: bool,
-    /// Whether it is leaving, and its clients have had the time to finish their calls.
-    #[prost(bool, tag = "24")]
-    pub(super) has_left: bool,
     /// See [`Settings::is_open_to_all`](super::Settings::is_open_to_all).
     #[prost(bool, tag = "25")]
     pub(super) is_open_to_all: bool,
-    /// The progress of its restore in words, if it founds the cluster from a backup.
-    #[prost(string, tag = "26")]
-    pub(super) restoration: String,
-    /// Its log. Earlier releases tell only `applied`.
-    #[prost(message, optional, tag = "27")]
-    pub(super) log: Option<LogState>,
-    /// The URL at which it has reached its leader, if the membership has another one.
-    #[prost(string, tag = "28")]
-    pub(super) reached_leader_at: String,
     /// See [`Settings::urls_without_tls`](super::Settings::urls_without_tls).
     #[prost(string, repeated, tag = "29")]
     pub(super) urls_without_tls: Vec<String>,
+    /// Whether its release keeps retired names in the roster.
+    #[prost(bool, tag = "23")]
+    pub(super) knows_retirement: bool,
+
+    // Its part in founding a cluster. `phase` reads the two IDs.
+    /// The cluster that it agrees to found; 0 if it knows of data, or still waits for an address.
+    #[prost(fixed64, tag = "7")]
+    pub(super) founds: u64,
+    /// The founder that this process has agreed to become; 0 for none.
+    #[prost(fixed64, tag = "19")]
+    pub(super) founder: u64,
+    /// Its random contribution to the IDs of a new cluster; 0 from an earlier release.
+    #[prost(fixed64, tag = "20")]
+    pub(super) nonce: u64,
+    /// The progress of its restore in words, if it founds the cluster from a backup.
+    #[prost(string, tag = "26")]
+    pub(super) restoration: String,
+
+    // Its data, which `evidence` makes comparable.
+    /// The `first_entry` of its [`HistoryId`], which tells clusters with one ID apart; 0 if it is
+    /// not known.
+    #[prost(fixed64, tag = "16")]
+    pub(super) history: u64,
+    /// The ID of its backup's timeline, which changes when a member is recovered.
+    #[prost(fixed64, tag = "17")]
+    pub(super) timeline: u64,
+    /// Its applied index.
+    #[prost(uint64, tag = "10")]
+    pub(super) applied: u64,
+    /// Its log. Earlier releases tell only `applied`.
+    #[prost(message, optional, tag = "27")]
+    pub(super) log: Option<LogState>,
+
+    // The cluster as a running member sees it, and that member's condition.
+    /// The membership that it has applied.
+    #[prost(message, repeated, tag = "8")]
+    pub(super) members: Vec<pb::Member>,
+    /// The members that the autopilot manages, and the wanted number of voters.
+    #[prost(message, required, tag = "9")]
+    pub(super) roster: Roster,
+    /// Its leader; 0 for none. Read by [`follows`](Self::follows).
+    #[prost(fixed64, tag = "11")]
+    pub(super) leader: u64,
+    /// The URL at which it has reached its leader, if the membership has another one.
+    #[prost(string, tag = "28")]
+    pub(super) reached_leader_at: String,
+    /// Why it cannot serve, as the words of a [`Defect`]; empty if it can.
+    #[prost(string, tag = "12")]
+    pub(super) defect: String,
+    /// Whether it is leaving, and its clients have had the time to finish their calls.
+    #[prost(bool, tag = "24")]
+    pub(super) has_left: bool,
+    /// From the leader: the cluster's status, which followers show to their clients.
+    #[prost(message, optional, tag = "15")]
+    pub(super) status: Option<pb::QuorateClusterStatus>,
+
+    // Commands of clients. Only a leader follows them, and only in a question.
+    /// The number of voters that a client wants.
+    #[prost(uint32, optional, tag = "14")]
+    pub(super) resize: Option<u32>,
+    /// Names of machines, each with whether a client wants it retired or admitted again.
+    #[prost(btree_map = "string, bool", tag = "22")]
+    pub(super) retirements: BTreeMap<String, bool>,
+
+    // Only in an answer.
+    /// The asker's ID if that member was removed, and else 0. Read by
+    /// [`says_removed`](Self::says_removed).
+    #[prost(fixed64, tag = "13")]
+    pub(super) removed: u64,
+    /// The identity of the sender's data directory.
+    #[prost(message, optional, tag = "21")]
+    pub(crate) identity: Option<Identity>,
 }
 
 /// The outcome of a question at one address.
@@ -176,6 +209,31 @@ impl Reply {
 }
 
 impl Profile {
+    /// Its cluster. For an empty machine, that is the one that it asks to join, or else 0.
+    pub(super) const fn cluster_id(&self) -> ClusterId {
+        ClusterId(self.cluster)
+    }
+
+    /// Its member ID. For an empty machine, that is the one with which it asks to be added.
+    pub(super) const fn member_id(&self) -> MemberId {
+        MemberId(self.member)
+    }
+
+    /// Whether it has the ID of that entry of a membership, in whichever cluster.
+    pub(super) const fn has_id_of(&self, member: &pb::Member) -> bool {
+        self.member == member.id
+    }
+
+    /// Whether that member is its leader. A leader follows itself.
+    pub(super) const fn follows(&self, leader: MemberId) -> bool {
+        self.leader == leader.get()
+    }
+
+    /// Whether this answer tells the asker that its member was removed.
+    pub(super) const fn says_removed(&self, asker: MemberId) -> bool {
+        self.removed == asker.get()
+    }
+
     pub(super) fn phase(&self) -> Phase {
         let known = |id: u64| (id != 0).then_some(id);
         let founds = known(self.founds).map(ClusterId);
@@ -219,15 +277,15 @@ impl Profile {
         self.is_open && self.cluster == cluster.get() && self.member == member.get()
     }
 
-    /// Its evidence. The only voter's own check has the rules for its members.
+    /// The description of its data. It omits the members, which only a history check compares.
     pub(super) fn evidence(&self) -> Evidence<'static> {
         if !self.is_open {
             return Evidence::default();
         }
         let of_earlier_release = || legacy::log(LogIndex(self.applied), self.identity.as_ref());
         Evidence {
-            cluster: ClusterId(self.cluster),
-            member: MemberId(self.member),
+            cluster: self.cluster_id(),
+            member: self.member_id(),
             origin: HistoryId { first_revision: 0, first_entry: self.history },
             has_begun: self.has_begun(),
             log: self.log.unwrap_or_else(of_earlier_release),
@@ -246,13 +304,14 @@ impl Profile {
         self.is_in(&Evidence { cluster, origin, ..Evidence::default() })
     }
 
-    pub(super) fn is_member(&self, facts: &Facts, member: u64) -> bool {
-        self.member == member && self.is_peer(facts)
+    /// Whether it runs as that member of the cluster of these facts.
+    pub(super) fn is_member(&self, facts: &Facts, member: MemberId) -> bool {
+        self.member_id() == member && self.is_peer(facts)
     }
 
     /// Whether its own membership has it at its URL.
     pub(super) fn is_at_listed_url(&self) -> bool {
-        self.member_at(&self.url).is_some_and(|listed| listed.id == self.member)
+        self.member_at(&self.url).is_some_and(|listed| self.has_id_of(listed))
     }
 
     /// Whether its cluster may have data.
@@ -262,7 +321,7 @@ impl Profile {
 
     /// Whether a cluster could go on from its data.
     pub(super) fn has_usable_data(&self) -> bool {
-        let is_listed = self.members.iter().any(|member| member.id == self.member);
+        let is_listed = self.members.iter().any(|member| self.has_id_of(member));
         self.has_begun() && is_listed && self.defect() != Some(Defect::Damaged)
     }
 
@@ -296,7 +355,7 @@ impl Profile {
         self.members.iter().filter(|member| !member.is_learner).count()
     }
 
-    /// Whether that empty machine continues the member that is listed at its URL.
+    /// Whether that empty machine takes over the ID of the member that is listed at its URL.
     ///
     /// A new ID is safer, because the member may have voted, and its disk may turn up elsewhere.
     pub(super) fn is_continued_by(&self, member: &pb::Member, machine: &Self) -> bool {

@@ -8,7 +8,7 @@ use super::status::label;
 
 /// The reason for a step. It is displayed as the rest of a sentence that begins with the cluster.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Reason<'a> {
+pub(super) enum StepReason<'a> {
     NewerRoster,
     FirstRoster { voters: u32 },
     Resize { voters: u32 },
@@ -21,7 +21,7 @@ pub(super) enum Reason<'a> {
     HasLeft(&'a Member),
     OnlyVoter(&'a Member),
     Surplus { voter: &'a Member, voters: usize, wanted: usize },
-    Dead(&'a Member, Death),
+    Dead(&'a Member, ReplacementCause),
     VoterMissing { spare: &'a Member },
     VoterRetired { spare: &'a Member, voter: &'a Member },
     SpareGone(&'a Member),
@@ -30,23 +30,27 @@ pub(super) enum Reason<'a> {
 
 /// The reason why a voter is replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Death {
+pub(super) enum ReplacementCause {
+    /// An empty machine has taken its place.
     BackWithoutData,
+    /// It has not answered for `--replace-after`.
     Silent,
+    /// It is retired and does not work, so nothing is gained by waiting.
     Retired,
+    /// It has been unable to work for `--replace-after`.
     Failing,
 }
 
 /// The reason why no step may be taken.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Pause<'a> {
+pub(super) enum PauseReason<'a> {
     Unsupported(&'a Member),
     RulesOfEtcd,
     WithoutJoin(&'a Member),
     Unanswered(&'a Member),
 }
 
-impl fmt::Display for Reason<'_> {
+impl fmt::Display for StepReason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Self::NewerRoster => {
@@ -77,8 +81,8 @@ impl fmt::Display for Reason<'_> {
             Self::Surplus { voter, voters, wanted } => {
                 write!(f, "removes {}: {wanted} of {voters} voters are wanted", label(voter))
             }
-            Self::Dead(voter, death) => {
-                write!(f, "removes {}: {death}, and a spare is ready", label(voter))
+            Self::Dead(voter, cause) => {
+                write!(f, "removes {}: {cause}, and a spare is ready", label(voter))
             }
             Self::VoterMissing { spare } => {
                 write!(f, "promotes {}: it has caught up, and a voter is missing", label(spare))
@@ -98,7 +102,7 @@ impl fmt::Display for Reason<'_> {
     }
 }
 
-impl fmt::Display for Death {
+impl fmt::Display for ReplacementCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::BackWithoutData => "its machine is back without data",
@@ -109,7 +113,7 @@ impl fmt::Display for Death {
     }
 }
 
-impl fmt::Display for Pause<'_> {
+impl fmt::Display for PauseReason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unsupported(old) => write!(f, "{} runs etcd or an older release", label(old)),

@@ -19,7 +19,7 @@ const RETRY_MIN: Duration = Duration::from_secs(2);
 const STAGED_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum RestoreStage {
     DueAt(Time),
     Reading { since: Time, is_outdated: bool },
     StagedUntil(Time),
@@ -27,17 +27,17 @@ enum Stage {
 
 #[derive(Debug)]
 pub(super) struct Restoration {
-    stage: Stage,
+    stage: RestoreStage,
     last_failure: Option<String>,
 }
 
 impl Restoration {
     pub(super) const fn new(now: Time) -> Self {
-        Self { stage: Stage::DueAt(now), last_failure: None }
+        Self { stage: RestoreStage::DueAt(now), last_failure: None }
     }
 
     pub(super) fn is_staged(&self, now: Time) -> bool {
-        matches!(self.stage, Stage::StagedUntil(end) if now < end)
+        matches!(self.stage, RestoreStage::StagedUntil(end) if now < end)
     }
 
     pub(super) const fn has_failed(&self) -> bool {
@@ -46,20 +46,23 @@ impl Restoration {
 
     /// Whether the shell must begin to read the backup now.
     pub(super) fn poll_attempt(&mut self, now: Time) -> bool {
-        let is_due = matches!(self.stage, Stage::DueAt(at) | Stage::StagedUntil(at) if at <= now);
+        let is_due = matches!(
+            self.stage,
+            RestoreStage::DueAt(at) | RestoreStage::StagedUntil(at) if at <= now
+        );
         if is_due {
-            self.stage = Stage::Reading { since: now, is_outdated: false };
+            self.stage = RestoreStage::Reading { since: now, is_outdated: false };
         }
         is_due
     }
 
     pub(super) fn handle_outcome(&mut self, now: Time, outcome: Result<(), String>) {
-        let Stage::Reading { since, is_outdated } = self.stage else { return };
+        let RestoreStage::Reading { since, is_outdated } = self.stage else { return };
         self.last_failure = outcome.err();
         self.stage = match self.has_failed() || is_outdated {
             // An attempt that fails late has downloaded much, so it is repeated less often.
-            true => Stage::DueAt(now + RETRY_MIN.max(now.since(since))),
-            false => Stage::StagedUntil(now + STAGED_MAX),
+            true => RestoreStage::DueAt(now + RETRY_MIN.max(now.since(since))),
+            false => RestoreStage::StagedUntil(now + STAGED_MAX),
         };
     }
 
@@ -67,9 +70,9 @@ impl Restoration {
     pub(super) fn on_cluster_found(&mut self, now: Time) {
         self.last_failure = None;
         match &mut self.stage {
-            Stage::DueAt(_) => {}
-            Stage::Reading { is_outdated, .. } => *is_outdated = true,
-            Stage::StagedUntil(_) => self.stage = Stage::DueAt(now),
+            RestoreStage::DueAt(_) => {}
+            RestoreStage::Reading { is_outdated, .. } => *is_outdated = true,
+            RestoreStage::StagedUntil(_) => self.stage = RestoreStage::DueAt(now),
         }
     }
 

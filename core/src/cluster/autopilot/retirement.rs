@@ -15,8 +15,8 @@ use alloc::string::{String, ToString as _};
 use quorate_proto::etcdserverpb::Member;
 
 use super::Profile;
-use super::plan::{Action, Plan, Planned, removal};
-use super::reason::Reason;
+use super::plan::{Action, PlannedStep, Planner, removal};
+use super::reason::StepReason;
 use super::size::voters_wanted;
 use crate::ids::MemberId;
 use crate::member::{Facts, Roster};
@@ -27,9 +27,18 @@ const RETIRED_MAX: usize = 64;
 
 /// The names that clients want retired or admitted again, until the roster shows it.
 #[derive(Debug, Default)]
-pub(super) struct Requests(BTreeMap<String, (bool, Time)>);
+pub(super) struct RetirementRequests {
+    pending: BTreeMap<String, Request>,
+}
 
-impl Requests {
+#[derive(Debug)]
+struct Request {
+    /// Whether the name is to be retired, or else admitted again.
+    is_retired: bool,
+    asked_at: Time,
+}
+
+impl RetirementRequests {
     /// Notes a request that is not fulfilled yet. Only known names are kept, which bounds them.
     pub(super) fn add(
         &mut self,
@@ -39,30 +48,30 @@ impl Requests {
         is_retired: bool,
     ) -> Result<(), String> {
         if facts.roster.is_retired(name) == is_retired {
-            self.0.remove(name);
+            self.pending.remove(name);
             return Ok(());
         }
         if is_retired {
             check_name(facts, name)?;
         }
-        self.0.insert(name.into(), (is_retired, now));
+        self.pending.insert(name.into(), Request { is_retired, asked_at: now });
         Ok(())
     }
 
     pub(super) fn drop_fulfilled(&mut self, roster: &Roster) {
-        self.0.retain(|name, (is_retired, _)| roster.is_retired(name) != *is_retired);
+        self.pending.retain(|name, request| roster.is_retired(name) != request.is_retired);
     }
 
     pub(super) fn drop_older(&mut self, now: Time, age_max: Duration) {
-        self.0.retain(|_, (_, at)| now.since(*at) < age_max);
+        self.pending.retain(|_, request| now.since(request.asked_at) < age_max);
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.pending.is_empty()
     }
 
     pub(super) fn by_name(&self) -> BTreeMap<String, bool> {
-        self.0.iter().map(|(name, (is_retired, _))| (name.clone(), *is_retired)).collect()
+        self.pending.iter().map(|(name, request)| (name.clone(), request.is_retired)).collect()
     }
 }
 
@@ -87,7 +96,7 @@ fn check_name(facts: &Facts, name: &str) -> Result<(), String> {
     Ok(())
 }
 
-impl Plan<'_> {
+impl Planner<'_> {
     pub(super) fn is_retired(&self, member: &Member) -> bool {
         let Roster { retired, leaving, .. } = &*self.facts.roster;
         retired.iter().any(|word| is_meant(member, word)) || *leaving == member.id
@@ -102,7 +111,7 @@ impl Plan<'_> {
         answers.find(|answer| !answer.knows_retirement)
     }
 
-    pub(super) fn follow_request(&self) -> Option<Planned<'_>> {
+    pub(super) fn follow_request(&self) -> Option<PlannedStep<'_>> {
         let (name, is_retired) = self.own.retirements.first_key_value()?;
         if self.obstacle_to_requests().is_some() {
             return None;
@@ -111,8 +120,11 @@ impl Plan<'_> {
         roster.retired.retain(|other| other != name);
         roster.retired.extend(is_retired.then(|| name.clone()));
         roster.retired.drain(..roster.retired.len().saturating_sub(RETIRED_MAX));
-        let reason =
-            if *is_retired { Reason::Retirement { name } } else { Reason::Readmission { name } };
+        let reason = if *is_retired {
+            StepReason::Retirement { name }
+        } else {
+            StepReason::Readmission { name }
+        };
         Some((Action::SetRoster(roster), reason))
     }
 
@@ -122,7 +134,7 @@ impl Plan<'_> {
     }
 
     /// Lets one retired member leave that the cluster does not need any more.
-    pub(super) fn dismiss_retired(&self) -> Option<Planned<'_>> {
+    pub(super) fn remove_retired(&self) -> Option<PlannedStep<'_>> {
         if let Some(leaving) = self.leaving() {
             return self.remove_leaving(leaving);
         }
@@ -131,13 +143,13 @@ impl Plan<'_> {
         let retired =
             unneeded.find(|member| self.is_retired(member) && self.is_safe(&removal(member)))?;
         let roster = Roster { leaving: retired.id, ..self.next_roster() };
-        Some((Action::SetRoster(roster), Reason::Unneeded(retired)))
+        Some((Action::SetRoster(roster), StepReason::Unneeded(retired)))
     }
 
-    fn remove_leaving<'a>(&self, leaving: &'a Member) -> Option<Planned<'a>> {
+    fn remove_leaving<'a>(&self, leaving: &'a Member) -> Option<PlannedStep<'a>> {
         if self.facts.voters().all(|voter| voter.id == leaving.id) {
             let roster = Roster { leaving: 0, ..self.next_roster() };
-            return Some((Action::SetRoster(roster), Reason::OnlyVoter(leaving)));
+            return Some((Action::SetRoster(roster), StepReason::OnlyVoter(leaving)));
         }
         let answer = self.answer_of(leaving);
         let serves = answer.is_some_and(|answer| answer.knows_retirement && !answer.has_left);
@@ -145,6 +157,6 @@ impl Plan<'_> {
             return None;
         }
         let change = removal(leaving);
-        self.is_safe(&change).then_some((Action::Change(change), Reason::HasLeft(leaving)))
+        self.is_safe(&change).then_some((Action::Change(change), StepReason::HasLeft(leaving)))
     }
 }

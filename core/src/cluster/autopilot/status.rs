@@ -8,14 +8,14 @@ use quorate_proto::etcdserverpb::{Member, QuorateClusterMember, QuorateClusterSt
 
 use super::contacts::Contacts;
 use super::founders::{are_founders, natural_order};
-use super::leaderless::{Advice, Findings};
-use super::plan::{Plan, SPARES_MAX};
+use super::leaderless::{Advice, Diagnosis};
+use super::plan::{Planner, SPARES_MAX};
 use super::profile::Defect;
-use super::reason::Reason;
+use super::reason::StepReason;
 use super::size::voters_wanted;
 use super::{Profile, Reply};
 use crate::address_book::bounded;
-use crate::ids::{ClusterId, MemberId};
+use crate::ids::MemberId;
 use crate::member::Facts;
 
 /// A member in a sentence. A machine that has lost its disk has two members of one name.
@@ -68,19 +68,20 @@ fn role(facts: &Facts, member: &Member) -> &'static str {
 /// The status at a member that has no leader, and asks the others itself.
 pub(super) fn without_leader(
     facts: &Facts,
-    findings: &Findings<'_>,
+    diagnosis: &Diagnosis<'_>,
     missing_writes: Option<&String>,
 ) -> QuorateClusterStatus {
-    let next = match (other_cluster(facts, findings.contacts), findings.advice(), missing_writes) {
+    let next = match (other_cluster(facts, diagnosis.contacts), diagnosis.advice(), missing_writes)
+    {
         (Some(other), ..) => other,
         (None, Advice::MostAnswer, Some(missing)) => missing.clone(),
         (None, advice, _) => advice.to_string(),
     };
-    let mut status = of(facts, next, |member| findings.condition(member));
-    findings.complete(&mut status);
-    note_ports(&mut status, facts, findings.contacts.profiles().chain([findings.own]));
-    status.leaderless_name.clone_from(&findings.own.name);
-    status.leaderless_id = findings.own.member;
+    let mut status = of(facts, next, |member| diagnosis.condition(member));
+    diagnosis.complete(&mut status);
+    note_ports(&mut status, facts, diagnosis.contacts.profiles().chain([diagnosis.own]));
+    status.leaderless_name.clone_from(&diagnosis.own.name);
+    status.leaderless_id = diagnosis.own.member_id().get();
     status
 }
 
@@ -105,7 +106,7 @@ pub(super) fn listed_at(contacts: &Contacts, url: &str) -> Vec<QuorateClusterMem
             Some(Reply::Failed(why)) => why.clone(),
             Some(Reply::Unsupported) => "runs etcd or an older release".into(),
             Some(Reply::Profile(machine)) if machine.is_open => {
-                format!("answers as a member of cluster {}", ClusterId(machine.cluster))
+                format!("answers as a member of cluster {}", machine.cluster_id())
             }
             Some(Reply::Profile(_)) => "answers, and is no member".into(),
         };
@@ -140,7 +141,8 @@ pub(super) fn note_ports<'a>(
     answers: impl Iterator<Item = &'a Profile>,
 ) {
     for answer in answers.filter(|answer| answer.is_peer(facts)) {
-        let Some(row) = status.members.iter_mut().find(|row| row.id == answer.member) else {
+        let Some(row) = status.members.iter_mut().find(|row| row.id == answer.member_id().get())
+        else {
             continue;
         };
         row.urls_without_tls = bounded(&answer.urls_without_tls).cloned().collect();
@@ -165,12 +167,12 @@ pub(super) fn cause_of_silence<'a>(contacts: &'a Contacts, member: &Member) -> &
     }
 }
 
-impl Plan<'_> {
+impl Planner<'_> {
     /// The status, with the reason for the step that is due. `callers` has the URL and name of each
     /// machine that has asked to be added or followed.
     pub(super) fn status<'a>(
         &self,
-        step: Option<Reason<'_>>,
+        step: Option<StepReason<'_>>,
         callers: impl Iterator<Item = (&'a String, &'a String)>,
     ) -> QuorateClusterStatus {
         let concern = self.concern(step, callers);
@@ -187,7 +189,7 @@ impl Plan<'_> {
     /// The most urgent thing that the cluster does or waits for.
     fn concern<'a>(
         &self,
-        step: Option<Reason<'_>>,
+        step: Option<StepReason<'_>>,
         mut callers: impl Iterator<Item = (&'a String, &'a String)>,
     ) -> Option<String> {
         if let Some(full) = self.full_disks() {
@@ -323,9 +325,10 @@ impl Plan<'_> {
 
     /// Says when a spare can get a vote.
     fn prospect(&self) -> String {
-        let usable = self.successors().filter(|spare| !self.is_silent(spare)).filter(|spare| {
-            self.answer_of(spare).and_then(Profile::defect) != Some(Defect::DiskLow)
-        });
+        let usable =
+            self.promotable_spares().filter(|spare| !self.is_silent(spare)).filter(|spare| {
+                self.answer_of(spare).and_then(Profile::defect) != Some(Defect::DiskLow)
+            });
         let Some(best) = usable.max_by_key(|spare| self.is_stable(spare)) else {
             return format!("once there is a spare: {}", self.way_to_spare());
         };
@@ -375,7 +378,7 @@ impl Plan<'_> {
         if !answer.defect.is_empty() {
             return answer.defect.clone();
         }
-        if answer.leader != self.own.member {
+        if !answer.follows(self.own.member_id()) {
             return "hears no leader".into();
         }
         let behind = self.facts.committed.get().saturating_sub(answer.applied);

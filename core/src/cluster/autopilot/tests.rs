@@ -341,18 +341,18 @@ fn recovery_is_advised_only_if_empty_machines_answer_for_most_voters() {
         for (url, reply) in urls.iter().zip(replies) {
             contacts.handle_replies(url, vec![reply.clone()]);
         }
-        let findings = leaderless::Findings { own, source: own, contacts: &contacts };
-        let advice = format!("{}", findings.advice());
+        let diagnosis = leaderless::Diagnosis { own, source: own, contacts: &contacts };
+        let advice = format!("{}", diagnosis.advice());
         assert_eq!(advice.contains("recover"), is_advised, "{replies:?}");
         assert!(!advice.contains("founders"), "a cluster that has begun {advice}");
         let allowed =
-            [Force::No, Force::OverNewerData].map(|it| findings.check_recovery(it).is_ok());
+            [Force::No, Force::OverNewerData].map(|it| diagnosis.check_recovery(it).is_ok());
         assert_eq!(allowed, [is_advised, may_be_forced], "{replies:?}");
         let mut with_spare = own.clone();
         with_spare.members.push(pb::Member { is_learner: true, ..voter((4, "silent")) });
         with_spare.roster.members = vec![1, 2, 3, 4];
-        let findings = leaderless::Findings { source: &with_spare, ..findings };
-        assert!(findings.check_recovery(Force::No).is_err(), "{replies:?}");
+        let diagnosis = leaderless::Diagnosis { source: &with_spare, ..diagnosis };
+        assert!(diagnosis.check_recovery(Force::No).is_err(), "{replies:?}");
     }
 }
 
@@ -364,7 +364,7 @@ fn member_that_is_behind_fails_only_while_it_applies_nothing_new() {
     let failing = (0..).zip(answers).map(|(second, applied)| {
         let now = Time::ZERO + Duration::from_secs(second);
         match applied.map(|applied| Profile { applied, leader: 1, ..running(1) }) {
-            Some(answer) => health.on_answer(now, now, &answer, 1, 100),
+            Some(answer) => health.on_answer(now, now, &answer, MemberId(1), 100),
             None => health.on_silence(now),
         }
         health.time_failing(now).map(|time| time.as_secs())
@@ -382,7 +382,7 @@ fn voter_with_nearly_full_disk_counts_for_the_quorum_until_it_is_replaced() {
     ] {
         let mut health = health::Health::default();
         let answer = Profile { defect: defect.into(), applied, leader: 1, ..running(1) };
-        health.on_answer(Time::ZERO, Time::ZERO, &answer, 1, 9);
+        health.on_answer(Time::ZERO, Time::ZERO, &answer, MemberId(1), 9);
         assert_eq!((health.keeps_up, health.time_failing(Time::ZERO).is_some()), (keeps_up, true));
     }
 }

@@ -9,17 +9,17 @@ use crate::ids::ClusterId;
 
 /// A reason to wait. It is displayed as the rest of "this machine waits: ", with its remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wait {
+pub(super) enum WaitReason {
     FirstAnswers,
     TwoClusters { one: String, other: String },
     LogOfOtherCluster(ClusterId),
-    Joining(ClusterId, Joining),
-    Founding(Founding),
+    Joining(ClusterId, JoinObstacle),
+    Founding(FoundingObstacle),
 }
 
 /// The reason why a cluster has not added this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Joining {
+pub(super) enum JoinObstacle {
     Retired { name: String },
     LeaderIsBusy { next: String },
     NoLeader(Advice),
@@ -27,14 +27,14 @@ pub(super) enum Joining {
 
 /// The reason why this machine founds no cluster, although it has found none.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Founding {
-    Silent(Vec<Silence>),
+pub(super) enum FoundingObstacle {
+    Silent(Vec<SilentAddress>),
     BegunWithoutBackup { name: String },
     Begun { name: String },
     TooFewMachines { wanted: usize, found: usize },
     Asking { url: String },
     NotReached { url: String, failure: Option<String> },
-    ClusterExists { cluster: ClusterId, trace: Trace, restores: bool },
+    ClusterExists { cluster: ClusterId, known_from: ClusterKnownFrom, restores: bool },
     Listening,
     NotReady { name: String },
     Disagrees { name: String },
@@ -46,26 +46,26 @@ pub(super) enum Founding {
 
 /// A listed address that has given no profile.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Silence {
+pub(super) enum SilentAddress {
     Unsupported { url: String },
     Failed { url: String, why: String },
 }
 
 /// How this machine knows of a cluster that does not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Trace {
+pub(super) enum ClusterKnownFrom {
     FormerMembership,
     Caller,
     EarlierAnswer,
 }
 
-impl From<Founding> for Wait {
-    fn from(founding: Founding) -> Self {
+impl From<FoundingObstacle> for WaitReason {
+    fn from(founding: FoundingObstacle) -> Self {
         Self::Founding(founding)
     }
 }
 
-impl fmt::Display for Wait {
+impl fmt::Display for WaitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::FirstAnswers => write!(f, "it has no data, and asks the addresses of --join"),
@@ -79,15 +79,15 @@ impl fmt::Display for Wait {
                 "its data directory has no entries, but was made for cluster {cluster}, to which \
                  --join does not lead. Correct --join, or start it with another --data-dir"
             ),
-            Self::Joining(cluster, Joining::Retired { name }) => write!(
+            Self::Joining(cluster, JoinObstacle::Retired { name }) => write!(
                 f,
                 "it is retired from cluster {cluster}, and can be stopped. `quorate ctl cluster \
                  retire --undo {name}` lets it join again"
             ),
-            Self::Joining(cluster, Joining::LeaderIsBusy { next }) => {
+            Self::Joining(cluster, JoinObstacle::LeaderIsBusy { next }) => {
                 write!(f, "cluster {cluster} has not added it yet. Its leader: {next}")
             }
-            Self::Joining(cluster, Joining::NoLeader(advice)) => {
+            Self::Joining(cluster, JoinObstacle::NoLeader(advice)) => {
                 write!(f, "cluster {cluster} {advice}")
             }
             Self::Founding(founding) => founding.fmt(f),
@@ -95,7 +95,7 @@ impl fmt::Display for Wait {
     }
 }
 
-impl fmt::Display for Founding {
+impl fmt::Display for FoundingObstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Silent(silences) => {
@@ -122,12 +122,12 @@ impl fmt::Display for Founding {
                  lasts, set its --initial-advertise-peer-urls to an address that the others reach",
                 failure.as_deref().unwrap_or("another process answers")
             ),
-            Self::ClusterExists { cluster, trace, restores } => write!(
+            Self::ClusterExists { cluster, known_from, restores } => write!(
                 f,
                 "cluster {cluster} exists, but none of its members with data answers. Start one, \
                  and list it in --join. To {} instead, {}",
                 if *restores { "restore the backup" } else { "found an empty cluster" },
-                trace.remedy()
+                known_from.remedy()
             ),
             Self::Listening => {
                 write!(f, "no listed machine has data, and it listens for other members")
@@ -150,7 +150,7 @@ impl fmt::Display for Founding {
     }
 }
 
-impl fmt::Display for Silence {
+impl fmt::Display for SilentAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unsupported { url } => write!(f, "{url} runs etcd or an older release"),
@@ -159,7 +159,7 @@ impl fmt::Display for Silence {
     }
 }
 
-impl Trace {
+impl ClusterKnownFrom {
     /// How an operator makes the machine forget the cluster.
     const fn remedy(self) -> &'static str {
         match self {

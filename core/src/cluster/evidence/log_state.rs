@@ -98,6 +98,7 @@ impl LogState {
     /// Whether the log is not known to reach that entry.
     pub(super) fn lacks(&self, entry: LogPosition) -> bool {
         let end = self.end.unwrap_or(self.committed);
-        end.index < entry.index || end.term != 0 && end.term < entry.term
+        let has_older_term = end.term != 0 && end.term < entry.term;
+        end.index < entry.index || has_older_term
     }
 }

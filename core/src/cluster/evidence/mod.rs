@@ -6,6 +6,10 @@
 //!   a greeting, answer or profile --> Evidence --'
 //! ```
 //!
+//! *Evidence* is what a machine, which here always means a host, says about its data. A *history*
+//! is the sequence of states of one cluster, and its *origin* is the data with which it began. Two
+//! histories can have one cluster ID, for example after a restore with the same flags.
+//!
 //! Founding, joining, voting, a recovery and the status all take this way. A record says "unknown"
 //! where its machine cannot tell, and an unknown part never proves a difference.
 //! `docs/internals/identity.md` explains the table with examples.
@@ -18,7 +22,7 @@ mod tests;
 
 pub(crate) use log_state::{LogPosition, LogState};
 use quorate_proto::etcdserverpb::Member;
-pub(crate) use rules::{Action, Claim, Stance, decide};
+pub(crate) use rules::{Action, PeerPrecedence, Situation, decide};
 
 use crate::identity::Identity;
 use crate::ids::{ClusterId, MemberId};
@@ -133,7 +137,7 @@ impl Evidence<'_> {
         self.find(member).is_some_and(|listed| !listed.client_ur_ls.is_empty())
     }
 
-    /// Whether that is a voter which has served, and which this only voter has not removed.
+    /// Whether that is a voter which has served, and which this single voter has not removed.
     fn lacks_voter(&self, member: &Member) -> bool {
         let id = MemberId(member.id);
         let has_served = !member.client_ur_ls.is_empty();

@@ -5,6 +5,8 @@
 //!   b is emptied, and is directory 2c now <-- a shows "b: 7f" -- b may have voted, so it abstains
 //! ```
 //!
+//! A *record* is an `Identity`: a directory's own random ID, and the IDs of its peers' directories.
+//!
 //! Invariants
 //! - A peer's messages count only after this member's disk knows that the peer has had a directory.
 //! - A record never changes while its member is one: each later directory replaces the first.
@@ -13,7 +15,7 @@
 use alloc::vec::Vec;
 
 use crate::address_book::GREETINGS_MAX;
-use crate::evidence::{Action, Claim, Evidence, Stance, compare, decide};
+use crate::evidence::{Action, Evidence, PeerPrecedence, Situation, compare, decide};
 use crate::identity::Identity;
 use crate::ids::{ClusterId, LogIndex, MemberId};
 use crate::member::Facts;
@@ -25,12 +27,13 @@ const PEERS_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Directories {
     own: Identity,
+    /// The version of `own` that is on the disk.
     durable: Option<Identity>,
     being_written: Option<Identity>,
     /// The ID that the directory gets if it has none.
     new_id: u64,
     /// The newest record of each peer, oldest first.
-    heard: Vec<Identity>,
+    peer_records: Vec<Identity>,
 }
 
 impl Directories {
@@ -40,7 +43,7 @@ impl Directories {
             durable: stored,
             being_written: None,
             new_id: mix(!seed).max(1),
-            heard: Vec::new(),
+            peer_records: Vec::new(),
         }
     }
 
@@ -65,24 +68,27 @@ impl Directories {
     /// Keeps the record that a peer has shown.
     pub(super) fn hear(&mut self, shown: Option<Identity>) {
         let Some(shown) = shown.filter(|shown| shown.peers.len() <= PEERS_MAX) else { return };
-        self.heard.retain(|old| (old.cluster, old.member) != (shown.cluster, shown.member));
-        if self.heard.len() == GREETINGS_MAX {
-            self.heard.remove(0);
+        self.peer_records.retain(|old| (old.cluster, old.member) != (shown.cluster, shown.member));
+        if self.peer_records.len() == GREETINGS_MAX {
+            self.peer_records.remove(0);
         }
-        self.heard.push(shown);
+        self.peer_records.push(shown);
     }
 
     /// The records of other members of this cluster.
     fn of_peers(&self) -> impl Iterator<Item = &Identity> {
         let Identity { cluster, member, .. } = self.own;
-        self.heard.iter().filter(move |peer| peer.cluster == cluster && peer.member != member)
+        self.peer_records
+            .iter()
+            .filter(move |peer| peer.cluster == cluster && peer.member != member)
     }
 
-    /// Notes and returns whether this member has had another directory, by the peers that `count`.
+    /// Notes and returns whether a peer has recorded another directory of this member. It asks only
+    /// the peers that `counts` accepts.
     pub(super) fn find_predecessor(&mut self, counts: impl Fn(MemberId) -> bool) -> bool {
         let knows_another = |peer: &Identity| {
             let relation = compare(&evidence(&self.own), &evidence(peer));
-            decide(Stance::Member, relation, Claim::None) == Action::Abstain
+            decide(Situation::Member, relation, PeerPrecedence::None) == Action::Abstain
                 && counts(MemberId(peer.member))
         };
         let is_found = self.of_peers().any(knows_another);
@@ -90,7 +96,8 @@ impl Directories {
         self.own.is_replacement
     }
 
-    /// Whether nothing on this member's disk would tell that peer's next directory of this one.
+    /// Whether this member's disk does not show yet that the peer has had a directory. If the peer
+    /// then lost its data, this member could not tell it so.
     pub(super) fn lacks_record(&self, MemberId(peer): MemberId, facts: &Facts) -> bool {
         if self.durable.as_ref().is_some_and(|durable| durable.peers.contains_key(&peer)) {
             return false;
@@ -117,6 +124,7 @@ impl Directories {
         if self.own.peers.len() > PEERS_MAX {
             self.forget_former_members(facts);
         }
+        // The report of a write does not say which version it had, so only one is under way.
         if self.being_written.is_some() || self.durable.as_ref() == Some(&self.own) {
             return None;
         }
@@ -139,8 +147,11 @@ impl Directories {
     }
 
     pub(super) fn check_invariants(&self) {
-        let Self { own, durable, heard, .. } = self;
-        assert!(own.peers.len() <= PEERS_MAX && heard.len() <= GREETINGS_MAX, "{self:?} is large");
+        let Self { own, durable, peer_records, .. } = self;
+        assert!(
+            own.peers.len() <= PEERS_MAX && peer_records.len() <= GREETINGS_MAX,
+            "{self:?} is large"
+        );
         let stored = durable.as_ref().map_or(own.directory, |durable| durable.directory);
         assert_eq!(stored, own.directory, "the directory has two IDs");
     }

@@ -1,5 +1,5 @@
-//! One machine for a process from its start to its end: who it is, whom it reaches, whose messages
-//! count, and when it must stop.
+//! One state machine for a process from its start to its end: who it is, whom it reaches, whose
+//! messages count, and when it must stop.
 //!
 //! ```text
 //!                 Start, or Join                      HistoryCheck, Autopilot
@@ -15,7 +15,7 @@
 //! - It asks [`Lifecycle::admits`] for each message and snapshot that arrives, and
 //!   [`Lifecycle::speaks_to`] for each that leaves, also for the news of a removal.
 //!
-//! `docs/internals/identity.md` has the rules, and `docs/identity.md` their limits.
+//! `docs/internals/identity.md` has the rules, and `docs/identity.md` their exceptions.
 
 mod directories;
 mod interface;
@@ -199,7 +199,7 @@ impl Lifecycle {
         Some(&mut running.autopilot)
     }
 
-    /// The leader's status, or else this machine's own findings.
+    /// The leader's status, or else this machine's own diagnosis.
     pub fn status(&self, now: Time) -> QuorateClusterStatus {
         let name = &self.settings.name;
         match &self.phase {
@@ -213,7 +213,7 @@ impl Lifecycle {
     /// An operator asks for the status. A member without `--join` asks the others only then.
     pub fn look_around(&mut self, now: Time) {
         if let Some(autopilot) = self.autopilot() {
-            autopilot.look_around(now);
+            autopilot.ask_for_status(now);
         }
     }
 
@@ -270,7 +270,7 @@ impl Lifecycle {
         }
     }
 
-    /// Takes the outputs of the machines of the present phase.
+    /// Takes the outputs of the state machines of the present phase.
     fn refill_outputs(&mut self) {
         while let Phase::Starting(start) = &mut self.phase
             && let Some(output) = start.poll_output()

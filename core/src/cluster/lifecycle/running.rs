@@ -1,4 +1,4 @@
-//! The machines of a member that is open.
+//! The two state machines that run beside an open member: its history check and its autopilot.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -38,7 +38,7 @@ impl Running {
         Self {
             facts: Arc::new(Facts { cluster, member, ..Facts::default() }),
             autopilot: Autopilot::new(settings, &opened, now).with_log(log),
-            check: HistoryCheck::with_log(opened, (contents, log), election_timeout, now),
+            check: HistoryCheck::with_log(opened, contents, log, election_timeout, now),
         }
     }
 
@@ -50,8 +50,9 @@ impl Running {
 
     pub(super) fn handle_timeout(&mut self, now: Time, book: &AddressBook) {
         let peer = |(id, peer_urls)| Peer { id, name: String::new(), peer_urls };
-        self.check.turn(now, || book.routes().into_iter().map(peer).collect());
-        self.autopilot.follow_check(self.check.unchecked_learners(), self.check.explain_wait(now));
+        self.check.on_timeout(now, || book.routes().into_iter().map(peer).collect());
+        self.autopilot
+            .note_history_check(self.check.unchecked_learners(), self.check.explain_wait(now));
         self.autopilot.handle_timeout(now);
     }
 

@@ -3,7 +3,7 @@
 use alloc::format;
 use alloc::string::String;
 
-use crate::evidence::{Evidence, Relation, Stance};
+use crate::evidence::{Evidence, Relation, Situation};
 use crate::ids::{ClusterId, MemberId};
 
 const KEEPS_ITS_DATA: &str = "serves no more, and keeps its data. To get the others' data, move \
@@ -14,7 +14,7 @@ pub(super) struct Difference<'a> {
     pub(super) own: &'a Evidence<'a>,
     pub(super) peer: &'a Evidence<'a>,
     pub(super) url: &'a str,
-    pub(super) stance: Stance,
+    pub(super) situation: Situation,
     pub(super) relation: Relation,
 }
 
@@ -36,7 +36,7 @@ impl Difference<'_> {
         )
     }
 
-    pub(super) fn why_apart(&self) -> String {
+    pub(super) fn why_blocked(&self) -> String {
         let peer = self.peer.member;
         let url = self.url;
         if self.relation != Relation::Foreign {
@@ -63,7 +63,7 @@ impl Difference<'_> {
     pub(super) fn why_stopped(&self) -> String {
         let cluster = self.own.cluster;
         let url = self.url;
-        let (what, choice) = match (self.relation, self.stance) {
+        let (what, choice) = match (self.relation, self.situation) {
             (Relation::Behind | Relation::Forked, _) => {
                 return format!(
                     "{}. The learner lacks all writes since the copy was put back. To keep its \
@@ -80,15 +80,15 @@ impl Difference<'_> {
                      {KEEPS_ITS_DATA}"
                 );
             }
-            (_, Stance::Founded) if self.is_about_names() => (
+            (_, Situation::Founded) if self.is_about_names() => (
                 "this member was founded with other names in --initial-cluster",
                 "Give all members the same list",
             ),
-            (_, Stance::Founded) => (
+            (_, Situation::Founded) => (
                 "this member began an empty cluster",
                 "To found another cluster, change --initial-cluster-token as well",
             ),
-            (_, Stance::Restored) => (
+            (_, Situation::Restored) => (
                 "this member was restored from a snapshot",
                 "To restore the cluster, stop all members and restore the same snapshot on each, \
                  with a new --initial-cluster-token. With --join, restore it on only one, and \

@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 use super::survey::Survey;
 use super::{Answer, Greeting, Question};
 use crate::config::Peer;
-use crate::evidence::{Action, Claim, Evidence, Stance, compare, decide};
+use crate::evidence::{Action, Evidence, PeerPrecedence, Situation, compare, decide};
 use crate::ids::{ClusterId, MemberId};
 use crate::machine::Machine;
 use crate::membership::MemberRecord;
@@ -148,8 +148,8 @@ impl Start {
         start
     }
 
-    /// Panics unless the machine waits either for answers or for its timer. Simulators call it
-    /// after each drain before the decision; a server never does.
+    /// Panics unless this state machine waits either for answers or for its timer. Simulators call
+    /// it after each drain before the decision; a server never does.
     pub fn check_invariants(&self) {
         self.survey.check_invariants(self.flags.member, core::iter::empty());
         let wake = self.poll_timeout().map(|wake| wake.at);
@@ -216,7 +216,9 @@ impl Start {
             return Some(self.join(answer.clone(), own));
         }
         let is_starting = answers().any(|answer| answer.members.is_empty());
-        if self.survey.has_news || !is_new && is_starting && waited < STARTING_MAX {
+        // A peer that is starting lists no members yet, but may list this one in a moment.
+        let awaits_starting_peer = !is_new && is_starting && waited < STARTING_MAX;
+        if self.survey.has_news || awaits_starting_peer {
             return None;
         }
         if let Some(answer) = running().find(|it| !is_new || it.cluster == cluster) {
@@ -243,7 +245,7 @@ impl Start {
         let is_restored = answer.history.map_or(answer.revision != Some(1), |it| it.is_restored());
         let is_restored = is_restored && answer.cluster == self.flags.cluster;
         let relation = compare(&Evidence::default(), &answer.evidence(MemberId(0), &[], None));
-        let has_data = decide(Stance::Empty, relation, Claim::None) == Action::Join;
+        let has_data = decide(Situation::Empty, relation, PeerPrecedence::None) == Action::Join;
         !answer.members.is_empty() && (!self.flags.is_new || has_data || is_restored)
     }
 

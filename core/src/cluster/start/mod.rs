@@ -10,10 +10,14 @@
 //! A member that has a log with entries skips it. [`HistoryCheck`] runs as long as the member does.
 //! Both ask peers the same [`Question`], which etcd's members answer, too.
 //!
+//! To *found* a cluster is to begin it, as etcd's `--initial-cluster-state new` does. A cluster
+//! *has begun* once it has had a leader. A member *has served* once it has published its client
+//! URLs.
+//!
 //! The functions of `store` decide whether a store may be opened, and replaced.
 //!
 //! Invariants
-//! - Neither machine deletes data, and no advice tells anybody to.
+//! - Neither state machine deletes data, and no advice tells anybody to.
 //! - No URL is special: members on a loopback address can have been joined, too.
 //!
 //! See etcd v3.7.1 `server/etcdserver/bootstrap.go`, which trusts the flags
@@ -116,20 +120,20 @@ impl Answer {
         self.members.iter().map(describe).collect()
     }
 
-    /// The evidence of the member that has given it, with the record that it has `shown`.
+    /// The evidence of the member that has given it, with the identity of its data directory.
     fn evidence<'a>(
         &self,
         member: MemberId,
         members: &'a [Member],
-        shown: Option<&Identity>,
+        identity: Option<&Identity>,
     ) -> Evidence<'a> {
-        let log = shown.and_then(|shown| shown.log);
+        let log = identity.and_then(|identity| identity.log);
         Evidence {
             cluster: self.cluster,
             member,
             origin: self.history(),
             has_begun: self.has_begun() || log.is_some_and(|log| log.committed.is_of_leader()),
-            log: log.unwrap_or_else(|| legacy::log(self.applied, shown)),
+            log: log.unwrap_or_else(|| legacy::log(self.applied, identity)),
             members,
             revision: self.revision,
             ..Evidence::default()

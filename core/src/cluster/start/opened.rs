@@ -36,7 +36,8 @@ impl Opened {
             Some(entry) => entry.index,
             None => log.metadata.index,
         };
-        let is_empty = is_founder || log.metadata.index == LogIndex(0) && last > LogIndex(0);
+        let begins_at_first_entry = log.metadata.index == LogIndex(0) && last > LogIndex(0);
+        let began_empty = is_founder || begins_at_first_entry;
         let is_initial = !log.has_data();
         let empty = HistoryId { first_revision: 1, first_entry: 0 };
         Self {
@@ -45,7 +46,7 @@ impl Opened {
             peers,
             may_be_first: config.has_served && is_initial,
             initial_index: is_initial.then_some(last),
-            history: if is_empty && is_initial { empty } else { stored },
+            history: if began_empty && is_initial { empty } else { stored },
         }
     }
 }

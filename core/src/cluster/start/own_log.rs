@@ -16,7 +16,7 @@ use crate::storage::LogContents;
 /// Describes the log. `founders` are the members that its first entries will add, if it is empty.
 pub(crate) fn describe(own: MemberId, log: &LogContents, founders: &[Peer]) -> LogState {
     let mut state = LogState::of(log);
-    state.is_only_voter = learners_of_only_voter(own, log).is_some();
+    state.is_only_voter = learners_of_single_voter(own, log).is_some();
     founders.iter().for_each(|founder| state.note_founder(founder.id.get(), &founder.name));
     // A leader may have sent only a part of the first entries.
     let has_all_founders = log.has_data() || log.hard_state.term <= Term(1);
@@ -33,7 +33,7 @@ pub(crate) fn describe(own: MemberId, log: &LogContents, founders: &[Peer]) -> L
 }
 
 /// `None` if the log has another voter, or may get one by an entry that is not committed yet.
-pub(super) fn learners_of_only_voter(
+pub(super) fn learners_of_single_voter(
     own: MemberId,
     log: &LogContents,
 ) -> Option<BTreeSet<MemberId>> {

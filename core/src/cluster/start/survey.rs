@@ -99,8 +99,8 @@ impl Survey {
     ) {
         let Self { greetings, targets, has_news } = self;
         assert!(!self.asks(own), "member {own} asks itself");
-        let stray = known.find(|peer| !self.asks(*peer));
-        assert_eq!(stray, None, "the answer of a peer that is not asked any more is kept");
+        let unasked = known.find(|peer| !self.asks(*peer));
+        assert_eq!(unasked, None, "the answer of a peer that is not asked any more is kept");
         for (at, Target { url, .. }) in targets.iter().enumerate() {
             assert!(targets[..at].iter().all(|it| it.url != *url), "{url} is asked twice");
         }
@@ -138,7 +138,10 @@ impl Survey {
     }
 
     /// The listed peers of which no URL gave an answer that `counts`.
-    fn without(&self, counts: impl Fn(&Answer) -> bool) -> impl Iterator<Item = &Target> {
+    fn listed_without_answer(
+        &self,
+        counts: impl Fn(&Answer) -> bool,
+    ) -> impl Iterator<Item = &Target> {
         self.targets.iter().filter(move |target| {
             let mut own = self.answers().filter(|(other, _)| other.member == target.member);
             target.name.is_some() && !own.any(|(_, answer)| counts(answer))
@@ -147,7 +150,7 @@ impl Survey {
 
     /// Whether each listed peer has answered, if only that it is starting.
     pub(super) fn has_heard_all(&self) -> bool {
-        self.without(|_| true).next().is_none()
+        self.listed_without_answer(|_| true).next().is_none()
     }
 
     /// The listed peers that told nothing about that cluster, as in `--initial-cluster`.
@@ -165,7 +168,7 @@ impl Survey {
         let is_restored = |it: &Answer| it.history().is_restored() && !it.has_begun();
         let may_be_empty = self.answers().any(|(_, it)| it.cluster == cluster && is_restored(it));
         let tells = |it: &Answer| it.cluster == cluster && (may_be_empty || !it.members.is_empty());
-        self.without(tells).filter(|it| !it.is_replacement).map(describe).collect()
+        self.listed_without_answer(tells).filter(|it| !it.is_replacement).map(describe).collect()
     }
 
     /// Whether that member has served, as its cluster knows; `None` if it cannot tell yet.

@@ -28,7 +28,7 @@ pub(crate) enum Change {
 
 /// etcd's context of a change, as JSON: a member, and whether it is promoted.
 #[derive(Deserialize, Serialize)]
-struct Context {
+struct ConfChangeContext {
     #[serde(flatten)]
     record: MemberRecord,
     #[serde(rename = "isPromote", default)]
@@ -38,7 +38,7 @@ struct Context {
     is_checked: bool,
 }
 
-impl Context {
+impl ConfChangeContext {
     fn encode(&self) -> Bytes {
         let json = serde_json::to_vec(self);
         json.expect("strings and numbers always have a JSON form").into()
@@ -49,7 +49,7 @@ impl Change {
     /// Decodes an entry's change; `None` if its context is invalid or names another member.
     pub(crate) fn load(change: &ConfChange) -> Option<Self> {
         let context = || {
-            let context: Context = serde_json::from_slice(&change.context).ok()?;
+            let context: ConfChangeContext = serde_json::from_slice(&change.context).ok()?;
             (context.record.id == change.node_id).then_some(context)
         };
         match change.r#type() {
@@ -57,7 +57,7 @@ impl Change {
             ConfChangeType::ConfChangeUpdateNode => Some(Self::Update(context()?.record)),
             ConfChangeType::ConfChangeAddLearnerNode => Some(Self::Add(context()?.record)),
             ConfChangeType::ConfChangeAddNode => {
-                let Context { record, is_promote, .. } = context()?;
+                let ConfChangeContext { record, is_promote, .. } = context()?;
                 Some(if is_promote {
                     Self::Promote(MemberId(record.id))
                 } else {
@@ -69,7 +69,8 @@ impl Change {
 
     /// Whether [`Self::encode_checked`] made this entry.
     pub(crate) fn is_checked(change: &ConfChange) -> bool {
-        serde_json::from_slice(&change.context).is_ok_and(|context: Context| context.is_checked)
+        serde_json::from_slice(&change.context)
+            .is_ok_and(|context: ConfChangeContext| context.is_checked)
     }
 
     /// Encodes a change that its leader has checked. An added learner says so: members then need
@@ -79,7 +80,8 @@ impl Change {
         if let Self::Add(record) = self
             && record.kind() == MemberKind::Learner
         {
-            let context = Context { record: record.clone(), is_promote: false, is_checked: true };
+            let context =
+                ConfChangeContext { record: record.clone(), is_promote: false, is_checked: true };
             change.context = context.encode();
         }
         change
@@ -88,7 +90,7 @@ impl Change {
     /// Encodes the change for the log, with the id of its request.
     pub(crate) fn encode(&self, id: RequestId) -> ConfChange {
         let context = |record: MemberRecord, is_promote| {
-            Context { record, is_promote, is_checked: false }.encode()
+            ConfChangeContext { record, is_promote, is_checked: false }.encode()
         };
         let (kind, node_id, context) = match self.clone() {
             Self::Add(record) => {
@@ -135,6 +137,8 @@ impl Members {
         match change {
             Change::Add(record) => {
                 let id = MemberId(record.id);
+                // Raft takes 0 for no member. A removed member may still run, and send messages
+                // under its ID.
                 if id.get() == 0 || self.removed.contains(&id) {
                     return Err(Refusal::MemberNotFound);
                 }

@@ -6,6 +6,9 @@
 //!   2 voters, one of them silent:  remove it    -->  the other one is a quorum alone: allowed
 //! ```
 //!
+//! A member is *started* once it has published its name, and *active* if the leader has heard from
+//! it lately.
+//!
 //! See etcd v3.7.1 `server/etcdserver/server.go` (mayAddMember, mayRemoveMember,
 //! mayPromoteMember), `server/etcdserver/api/membership/cluster.go` (IsReadyTo...)
 
@@ -30,19 +33,19 @@ pub(crate) struct ReconfigConditions<'a> {
 }
 
 impl Members {
-    /// Checks a change that is possible.
+    /// Checks that a change is safe. `check_change` has found it possible.
     pub(crate) fn check(
         &self,
         change: &Change,
-        on: &ReconfigConditions<'_>,
+        conditions: &ReconfigConditions<'_>,
     ) -> Result<(), Refusal> {
         match change {
             Change::Add(record) => {
-                self.check_learners(change, on.learners_max)?;
-                self.check_addition(record, on)
+                self.check_learners(change, conditions.learners_max)?;
+                self.check_addition(record, conditions)
             }
-            Change::Promote(member) => self.check_promotion(*member, on),
-            Change::Remove(member) => self.check_removal(*member, on),
+            Change::Promote(member) => self.check_promotion(*member, conditions),
+            Change::Remove(member) => self.check_removal(*member, conditions),
             Change::Update(_) => Ok(()),
         }
     }
@@ -50,19 +53,21 @@ impl Members {
     fn check_addition(
         &self,
         record: &MemberRecord,
-        on: &ReconfigConditions<'_>,
+        conditions: &ReconfigConditions<'_>,
     ) -> Result<(), Refusal> {
-        if !on.is_strict {
+        if !conditions.is_strict {
             return Ok(());
         }
         let voters = self.count_voters(|_| true);
         let started = self.count_voters(MemberRecord::is_started);
         let quorum = quorum_of(voters + 1);
-        let is_second = started == 1 && voters == 1;
-        if record.kind().votes() && started < quorum && !is_second {
+        // The second voter makes the quorum two before it has started. If that were refused, a
+        // cluster of one could never add a voter.
+        let is_second_voter = started == 1 && voters == 1;
+        if record.kind().votes() && started < quorum && !is_second_voter {
             return Err(Refusal::MemberNotEnoughStarted);
         }
-        if voters > 1 && self.count_active(on, |_| true) < quorum {
+        if voters > 1 && self.count_active(conditions, |_| true) < quorum {
             return Err(Refusal::Unhealthy);
         }
         Ok(())
@@ -71,28 +76,34 @@ impl Members {
     fn check_promotion(
         &self,
         member: MemberId,
-        on: &ReconfigConditions<'_>,
+        conditions: &ReconfigConditions<'_>,
     ) -> Result<(), Refusal> {
         // A learner stays in sync after it has stopped, as long as nobody writes.
-        if !on.followers.in_sync.contains(&member) || !on.followers.active.contains(&member) {
+        if !conditions.followers.in_sync.contains(&member)
+            || !conditions.followers.active.contains(&member)
+        {
             return Err(Refusal::LearnerNotReady);
         }
         let voters = self.count_voters(|_| true);
         let started = self.count_voters(MemberRecord::is_started);
         // The learner is started, too.
-        if on.is_strict && started + 1 < quorum_of(voters + 1) {
+        if conditions.is_strict && started + 1 < quorum_of(voters + 1) {
             return Err(Refusal::MemberNotEnoughStarted);
         }
         Ok(())
     }
 
-    fn check_removal(&self, member: MemberId, on: &ReconfigConditions<'_>) -> Result<(), Refusal> {
+    fn check_removal(
+        &self,
+        member: MemberId,
+        conditions: &ReconfigConditions<'_>,
+    ) -> Result<(), Refusal> {
         let is_voter = self.members.get(&member).is_some_and(|known| known.kind().votes());
         // Raft keeps its last voter. That member would go on leading a cluster that has removed it.
         if is_voter && self.count_voters(|_| true) == 1 {
             return Err(Refusal::MemberNotEnoughStarted);
         }
-        if !on.is_strict || !is_voter {
+        if !conditions.is_strict || !is_voter {
             return Ok(());
         }
         let is_other = |other: &MemberRecord| other.id != member.get();
@@ -103,7 +114,7 @@ impl Members {
         }
         // Removing a silent member does not reduce the active ones. Unlike etcd we count them all
         // the same: a leader that was just elected has not heard from any follower yet.
-        let others = self.count_active(on, |other| other.id != member.get());
+        let others = self.count_active(conditions, |other| other.id != member.get());
         if others < quorum_of(remaining) {
             return Err(Refusal::Unhealthy);
         }
@@ -118,28 +129,29 @@ impl Members {
     /// Counts active voters; the leader itself is one of them.
     fn count_active(
         &self,
-        on: &ReconfigConditions<'_>,
+        conditions: &ReconfigConditions<'_>,
         is_wanted: impl Fn(&MemberRecord) -> bool,
     ) -> usize {
-        let is_there = |member: &MemberRecord| {
+        let is_active = |member: &MemberRecord| {
             let id = MemberId(member.id);
-            id == on.leader || on.followers.active.contains(&id)
+            id == conditions.leader || conditions.followers.active.contains(&id)
         };
-        self.count_voters(|member| is_wanted(member) && is_there(member))
+        self.count_voters(|member| is_wanted(member) && is_active(member))
     }
 }
 
-/// Whether those voters that are well are a quorum after the change.
+/// Whether the healthy voters are a quorum after the change.
 pub(crate) fn keeps_quorum(
     members: &[Member],
     change: &Change,
-    is_well: impl Fn(MemberId) -> bool,
+    is_healthy: impl Fn(MemberId) -> bool,
 ) -> bool {
     let voters = members.iter().filter(|member| match member.is_learner {
         true => *change == Change::Promote(MemberId(member.id)),
         false => *change != Change::Remove(MemberId(member.id)),
     });
-    voters.clone().filter(|voter| is_well(MemberId(voter.id))).count() >= quorum_of(voters.count())
+    let healthy = voters.clone().filter(|voter| is_healthy(MemberId(voter.id))).count();
+    healthy >= quorum_of(voters.count())
 }
 
 const fn quorum_of(voters: usize) -> usize {

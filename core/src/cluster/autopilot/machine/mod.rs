@@ -7,8 +7,12 @@
 //! | is not at its URL in the membership | the same | find its original, or be followed |
 //! | follows | its leader, if that names a new URL | confirm that URL |
 //!
+//! A *machine* is a host, which is *listed* if `--join` has its address. A member is *located* once
+//! it has found no other process with its ID, and only then tells others its URL.
+//!
 //! A listed machine that a leader asks founds no cluster, and one of another cluster is noticed.
 
+mod leading;
 mod removal;
 
 use alloc::boxed::Box;
@@ -20,27 +24,26 @@ use alloc::vec::Vec;
 
 use quorate_proto::etcdserverpb::{Member, QuorateClusterMember, QuorateClusterStatus};
 
+use self::leading::DueStep;
 use super::contacts::{Contacts, peer_urls};
 use super::health::Health;
-use super::leaderless::Findings;
+use super::leaderless::Diagnosis;
 use super::overview::Overview;
-use super::plan::{Action, Plan};
 use super::profile::Defect;
-use super::retirement::Requests;
+use super::retirement::RetirementRequests;
 use super::size::has_size;
 use super::{
     Force, Input, LOG_INTERVAL, Output, Profile, Reply, Settings, VOTERS_MAX, copies, status,
 };
 use crate::address_book::{GREETINGS_MAX, bounded};
 use crate::evidence::LogState;
-use crate::ids::{LogIndex, MemberId, RequestId};
+use crate::ids::{LogIndex, MemberId};
 use crate::machine::Machine;
-use crate::member::{Facts, Step};
-use crate::membership::Change;
+use crate::member::Facts;
 use crate::start::Opened;
 use crate::time::{Duration, Time, Wake};
 
-/// Times in each election timeout at which the machine looks at its facts.
+/// Times in each election timeout at which the autopilot looks at its facts.
 const TICKS: u32 = 5;
 /// Shortest time for which a question of another machine, or a client's request, stays in force.
 const FRESH_MIN: Duration = Duration::from_secs(5);
@@ -57,7 +60,7 @@ pub struct Autopilot {
     /// `None` if the shell does not tell the log.
     log: Option<LogState>,
     /// The number of entries that add the founders, until a leader is seen.
-    founders: Option<LogIndex>,
+    founding_index: Option<LogIndex>,
     opened_at: Time,
     /// Whether this member tells others its URL: no other process was found with its ID.
     is_located: bool,
@@ -68,7 +71,7 @@ pub struct Autopilot {
     callers: BTreeMap<String, (String, Time)>,
     /// The URL that the leader has named last, if the membership has another one.
     new_leader_url: Option<String>,
-    health: BTreeMap<u64, Health>,
+    health: BTreeMap<MemberId, Health>,
     overview: Overview,
     /// The spares that stay although they are silent.
     kept_spares: Vec<MemberId>,
@@ -76,7 +79,7 @@ pub struct Autopilot {
     missing_writes: Option<String>,
     /// The number of voters that a client wants, and when it said so.
     resize: Option<(u32, Time)>,
-    retirements: Requests,
+    retirements: RetirementRequests,
     /// Since when this member has sent its clients away, because it is retired.
     leaving_since: Option<Time>,
     /// When a member without `--join` has last asked the others for an operator.
@@ -91,14 +94,6 @@ pub struct Autopilot {
     outputs: VecDeque<Output>,
 }
 
-/// The step that the plan has chosen at each tick since some time.
-#[derive(Debug)]
-struct DueStep {
-    step: Step,
-    since: Time,
-    emitted_at: Option<Time>,
-}
-
 impl Autopilot {
     /// Begins with a member that was just opened.
     pub fn new(settings: Settings, opened: &Opened, now: Time) -> Self {
@@ -107,7 +102,8 @@ impl Autopilot {
             next_at: (!settings.addresses.is_empty()).then_some(now),
             settings,
             facts: Arc::new(Facts { cluster, member, ..Facts::default() }),
-            founders: initial_index.filter(|last| *last > LogIndex(0) && !history.is_restored()),
+            founding_index: initial_index
+                .filter(|last| *last > LogIndex(0) && !history.is_restored()),
             opened_at: now,
             is_located: false,
             is_removal_agreed: None,
@@ -120,7 +116,7 @@ impl Autopilot {
             missing_writes: None,
             log: None,
             resize: None,
-            retirements: Requests::default(),
+            retirements: RetirementRequests::default(),
             leaving_since: None,
             looked_at: now,
             due: None,
@@ -145,9 +141,9 @@ impl Autopilot {
         self.is_on() && !self.is_located
     }
 
-    /// Takes the findings of the check of histories. The `unchecked` spares must not be removed for
+    /// Takes the results of the history check. The `unchecked` spares must not be removed for
     /// their silence: if this member is an old copy, they may be voters by now.
-    pub(crate) fn follow_check(
+    pub(crate) fn note_history_check(
         &mut self,
         unchecked: impl Iterator<Item = MemberId>,
         missing_writes: Option<String>,
@@ -168,12 +164,14 @@ impl Autopilot {
             self.status = None;
             self.resize = None;
             self.new_leader_url = None;
+            // Only a leader keeps track of health, and it must not act on silence of earlier terms.
             if role.is_leader || before.is_leader {
                 self.forget_answers();
             }
         }
-        self.founders.take_if(|last| role.leader.is_some() || facts.committed > *last);
-        self.resize.take_if(|(voters, _)| has_size(&facts, *voters));
+        self.founding_index =
+            self.founding_index.filter(|last| role.leader.is_none() && facts.committed <= *last);
+        self.resize = self.resize.filter(|(voters, _)| !has_size(&facts, *voters));
         self.retirements.drop_fulfilled(&facts.roster);
         self.log.iter_mut().for_each(|log| facts.update(log));
         self.facts = facts;
@@ -182,23 +180,22 @@ impl Autopilot {
     /// Answers the question of another machine.
     pub fn answer(&mut self, now: Time, asker: &Profile) -> Profile {
         let role = self.facts.role;
-        let from = MemberId(asker.member);
-        let is_other = asker.is_open && !asker.is_peer(&self.facts);
-        let is_removed = self.facts.removed.contains(&from) && !is_other;
+        let from = asker.member_id();
+        let is_of_other_cluster = asker.is_open && !asker.is_peer(&self.facts);
+        let is_removed = self.facts.removed.contains(&from) && !is_of_other_cluster;
         // The status names a member of another cluster, but not a machine that wants to join one.
-        let is_concerned = is_other || asker.cluster == self.facts.cluster.get();
+        let is_concerned = is_of_other_cluster || asker.cluster_id() == self.facts.cluster;
         if role.is_leader && is_concerned && !is_removed {
             self.note_caller(now, asker);
-        } else if role.leader == Some(from) && !is_other {
+        } else if role.leader == Some(from) && !is_of_other_cluster {
             self.status = asker.status.clone().map(|status| (status, now));
             let named = bounded(core::slice::from_ref(&asker.url)).next();
-            self.new_leader_url =
-                named.filter(|url| !self.urls_of(from.get()).contains(url)).cloned();
+            self.new_leader_url = named.filter(|url| !self.urls_of(from).contains(url)).cloned();
         } else if role.leader.is_none() && asker.is_peer(&self.facts) {
             // It may have joined after this member's last entry, so a recovery must compare it.
             self.ask_back(now, asker);
         }
-        Profile { removed: if is_removed { asker.member } else { 0 }, ..self.profile(now) }
+        Profile { removed: if is_removed { from.get() } else { 0 }, ..self.profile(now) }
     }
 
     /// Returns the status that the leader has sent last, or says why there is none.
@@ -212,15 +209,17 @@ impl Autopilot {
         }
         let own = &self.describe(now);
         if !own.has_leader() {
-            let findings = Findings { own, source: own, contacts };
-            return status::without_leader(facts, &findings, self.missing_writes.as_ref());
+            let diagnosis = Diagnosis { own, source: own, contacts };
+            return status::without_leader(facts, &diagnosis, self.missing_writes.as_ref());
         }
         let next = if self.is_on() {
             "has no status from the leader, which is new or runs without --join"
         } else {
             "changes nothing without --join"
         };
-        let peers = contacts.profiles().filter(|it| it.is_peer(facts) && it.member != own.member);
+        let peers = contacts
+            .profiles()
+            .filter(|peer| peer.is_peer(facts) && peer.member_id() != facts.member);
         let answers: Vec<&Profile> = [own].into_iter().chain(peers).collect();
         let exposure = status::exposure(facts, answers.iter().copied());
         let condition = |member: &Member| match self.is_on() {
@@ -233,12 +232,12 @@ impl Autopilot {
     }
 
     /// Lets a member without `--join` ask the others, for a later status.
-    pub(crate) fn look_around(&mut self, now: Time) {
+    pub(crate) fn ask_for_status(&mut self, now: Time) {
         if self.is_on() {
             return;
         }
-        let is_led = self.facts.role.leader.is_some();
-        let pause_max = if is_led { OVERVIEW_AGE_MAX } else { self.freshness() };
+        let has_leader = self.facts.role.leader.is_some();
+        let pause_max = if has_leader { OVERVIEW_AGE_MAX } else { self.freshness() };
         if now.since(core::mem::replace(&mut self.looked_at, now)) > pause_max {
             self.contacts.forget();
         }
@@ -253,7 +252,7 @@ impl Autopilot {
         if !own.has_leader() && !self.contacts.has_tried(&self.targets()) {
             return Err("this member is still asking the others".into());
         }
-        Findings { own, source: own, contacts: &self.contacts }.check_recovery(force)
+        Diagnosis { own, source: own, contacts: &self.contacts }.check_recovery(force)
     }
 
     /// Asks the leader for that number of voters. The facts show when it is in force; until then,
@@ -307,8 +306,8 @@ impl Autopilot {
 
     fn ask_back(&mut self, now: Time, asker: &Profile) {
         // A listed member is asked anyway, and this one may get its own question.
-        let is_own = asker.member == self.facts.member.get() && asker.url == self.settings.url;
-        if asker.is_open && (is_own || self.urls_of(asker.member).contains(&asker.url)) {
+        let is_own = asker.member_id() == self.facts.member && asker.url == self.settings.url;
+        if asker.is_open && (is_own || self.urls_of(asker.member_id()).contains(&asker.url)) {
             return;
         }
         for url in bounded(core::slice::from_ref(&asker.url)) {
@@ -343,7 +342,7 @@ impl Autopilot {
             is_open: true,
             cluster: facts.cluster.get(),
             member: facts.member.get(),
-            founds: self.founders.map_or(0, |_| facts.cluster.get()),
+            founds: self.founding_index.map_or(0, |_| facts.cluster.get()),
             members: facts.members.to_vec(),
             roster: (*facts.roster).clone(),
             applied: facts.applied.get(),
@@ -368,12 +367,12 @@ impl Autopilot {
         let url = self.new_leader_url.as_ref()?;
         let leader = self.facts.role.leader?;
         let mut found = self.contacts.at(core::slice::from_ref(url));
-        found.any(|machine| machine.is_member(&self.facts, leader.get())).then_some(url)
+        found.any(|machine| machine.is_member(&self.facts, leader)).then_some(url)
     }
 
     /// A member's URLs in the membership.
-    fn urls_of(&self, member: u64) -> &[String] {
-        let listed = self.facts.members.iter().find(|listed| listed.id == member);
+    fn urls_of(&self, member: MemberId) -> &[String] {
+        let listed = self.facts.members.iter().find(|listed| listed.id == member.get());
         listed.map_or(&[], |listed| &listed.peer_ur_ls)
     }
 
@@ -381,11 +380,11 @@ impl Autopilot {
     fn targets(&self) -> Vec<String> {
         let facts = &*self.facts;
         let settings = &self.settings;
-        let has_moved = !self.urls_of(facts.member.get()).contains(&settings.url);
-        let is_lost = facts.role.leader.is_none() || has_moved;
-        let looks_around = is_lost || facts.role.is_leader;
+        let has_moved = !self.urls_of(facts.member).contains(&settings.url);
+        let is_searching = facts.role.leader.is_none() || has_moved;
+        let asks_all = is_searching || facts.role.is_leader;
         let has_request = self.resize.is_some() || !self.retirements.is_empty();
-        if !looks_around && !has_request {
+        if !asks_all && !has_request {
             return Vec::from_iter(self.new_leader_url.clone());
         }
         let mut urls: Vec<String> = peer_urls(&facts.members).collect();
@@ -393,11 +392,11 @@ impl Autopilot {
         if facts.role.is_leader && self.is_on() {
             urls.push(settings.url.clone());
         }
-        if looks_around {
+        if asks_all {
             urls.extend_from_slice(&settings.addresses);
         }
         let peers = self.contacts.profiles().filter(|machine| machine.is_peer(facts));
-        if is_lost && let Some(newest) = peers.max_by_key(|peer| peer.applied) {
+        if is_searching && let Some(newest) = peers.max_by_key(|peer| peer.applied) {
             urls.extend(peer_urls(&newest.members));
         }
         urls.retain(|url| has_moved || *url != settings.url);
@@ -409,15 +408,15 @@ impl Autopilot {
         let member = self.facts.member;
         let url = &self.settings.url;
         let Self { settings, facts, contacts, is_located, .. } = &*self;
-        if let Some(sign) = copies::find(settings, facts, contacts, *is_located) {
-            let advice = sign.to_string();
+        if let Some(copy) = copies::find(settings, facts, contacts, *is_located) {
+            let advice = copy.to_string();
             self.next_at = None;
             return self.outputs.push_back(Output::Stop(advice));
         }
         if self.is_located {
             return;
         }
-        self.is_located = match self.urls_of(member.get()) {
+        self.is_located = match self.urls_of(member) {
             listed if listed.contains(url) => true,
             // The log that lists this member may not be applied yet.
             [] if now.since(self.opened_at) < self.settings.election_timeout => false,
@@ -440,7 +439,8 @@ impl Autopilot {
             };
             let members: String = members.iter().map(line).collect();
             // Founders never open at the same moment.
-            let is_early = self.founders.is_some() && now.since(self.opened_at) < LOG_INTERVAL;
+            let is_early =
+                self.founding_index.is_some() && now.since(self.opened_at) < LOG_INTERVAL;
             let log = if is_early { Output::Log } else { Output::Warn };
             self.outputs.push_back(log(format!("the cluster {next}{members}")));
         }
@@ -452,99 +452,23 @@ impl Autopilot {
         let has_no_store = self.facts.is_fenced && self.facts.history.first_entry == 0;
         let answers = self.contacts.replies(url).iter().filter_map(Reply::profile);
         for answer in answers.filter(|answer| answer.is_peer(&self.facts)) {
-            if answer.removed == own.get() {
+            if answer.says_removed(own) {
                 *self.is_removal_agreed.get_or_insert(false) |=
                     has_no_store || answer.timeline == timeline;
             }
-            let member = MemberId(answer.member);
+            let member = answer.member_id();
             // A second answer in one interval would be measured against a newer commit.
-            let place = self.urls_of(answer.member).iter().chain([&answer.url]).find(|url| {
+            let place = self.urls_of(member).iter().chain([&answer.url]).find(|url| {
                 let mut answers = self.contacts.at(core::slice::from_ref(url));
-                answers.any(|other| other.is_member(&self.facts, answer.member))
+                answers.any(|other| other.is_member(&self.facts, member))
             });
             if role.is_leader && place == Some(url) {
-                let health = self.health.entry(answer.member).or_default();
-                health.on_answer(now, asked_at, answer, own.get(), committed.get());
+                let health = self.health.entry(member).or_default();
+                health.on_answer(now, asked_at, answer, own, committed.get());
             } else if role.leader.is_none() && member != own && !answer.url.is_empty() {
                 self.outputs.push_back(Output::Locate { member, url: answer.url.clone() });
             }
         }
-    }
-
-    /// Notes the leader's own health, and who does not answer.
-    fn check_health(&mut self, now: Time, own: &Profile) {
-        self.health.retain(|id, _| own.members.iter().any(|member| member.id == *id));
-        let health = self.health.entry(own.member).or_default();
-        health.on_answer(now, now, own, own.member, own.applied);
-        for member in own.members.iter().filter(|member| member.id != own.member) {
-            self.check_silence(now, member);
-        }
-    }
-
-    fn check_silence(&mut self, now: Time, member: &Member) {
-        let urls = &member.peer_ur_ls;
-        if !self.contacts.has_tried(urls) {
-            return;
-        }
-        let mut answers = self.contacts.at(urls).chain(self.contacts.reachable());
-        if answers.any(|answer| answer.is_member(&self.facts, member.id)) {
-            return;
-        }
-        let health = self.health.entry(member.id).or_default();
-        health.on_silence(now);
-        // The release and flags of a member that is gone must not pause the cluster.
-        let is_dead = health.silence(now) >= Some(self.settings.replace_after);
-        let is_displaced = self.contacts.at(urls).next().is_some();
-        if is_dead || is_displaced {
-            health.is_unsupported = false;
-            health.has_join = None;
-        }
-        if self.contacts.is_unsupported(urls) {
-            health.on_unsupported(now);
-        }
-    }
-
-    fn lead(&mut self, now: Time) {
-        let own = &self.profile(now);
-        self.check_health(now, own);
-        let Self { settings, facts, contacts, health, kept_spares, .. } = &*self;
-        let resize = own.resize;
-        let plan = Plan { now, settings, facts, own, contacts, health, kept_spares, resize };
-        let (action, why) = plan.next().unzip();
-        let status = plan.status(why, self.callers.iter().map(|(url, (name, _))| (url, name)));
-        if self.status.as_ref().is_none_or(|(before, _)| before.next != status.next) {
-            let log = if status.has_other_cluster { Output::Warn } else { Output::Log };
-            self.outputs.push_back(log(format!("the cluster {}", status.next)));
-        }
-        self.status = Some((status, now));
-        self.due = action.map(|action| self.take_step(now, action));
-    }
-
-    fn take_step(&mut self, now: Time, action: Action) -> DueStep {
-        let may_change_voters =
-            matches!(action, Action::Change(Change::Promote(_) | Change::Remove(_)));
-        let (change, roster) = match action {
-            Action::Change(change) => (Some(change.encode(RequestId(0))), None),
-            Action::SetRoster(roster) => (None, Some(roster)),
-        };
-        let term = self.facts.role.term.get();
-        let roster_version = self.facts.roster.version;
-        let step =
-            Step { term, members: self.facts.members.to_vec(), roster_version, change, roster };
-        let earlier = self.due.take().filter(|due| due.step == step);
-        let mut due = earlier.unwrap_or(DueStep { step, since: now, emitted_at: None });
-        // The step may still be under way.
-        if due.emitted_at.is_some_and(|at| now.since(at) < self.settings.election_timeout) {
-            return due;
-        }
-        // An operator may stop machines, and shrink the cluster in the same second.
-        let is_confirmed = self.health.values().all(|health| health.is_confirmed_since(due.since));
-        if may_change_voters && !is_confirmed {
-            return due;
-        }
-        due.emitted_at = Some(now);
-        self.outputs.push_back(Output::Step(Box::new(due.step.clone())));
-        due
     }
 }
 
@@ -566,12 +490,13 @@ impl Machine for Autopilot {
         let interval = self.settings.election_timeout;
         let freshness = self.freshness();
         self.next_at = Some(now + interval / TICKS);
-        // A process that did not run has heard nobody.
+        // A process that was suspended has heard nobody, which must not count as their silence.
         if now.since(due) > freshness {
             self.forget_answers();
         }
         self.callers.retain(|_, (_, at)| now.since(*at) < freshness);
-        self.resize.take_if(|(_, at)| now.since(*at) >= 2 * interval);
+        // A client repeats its request for as long as it waits, so an old one is abandoned.
+        self.resize = self.resize.filter(|(_, at)| now.since(*at) < 2 * interval);
         self.retirements.drop_older(now, 2 * interval);
         self.leaving_since = self.facts.is_leaving().then(|| self.leaving_since.unwrap_or(now));
         self.locate_self(now);
