@@ -25,7 +25,7 @@ use super::message::{end_of, merge_append};
 use crate::ids::{LogIndex, MemberId};
 use crate::time::{Duration, Time, Wake};
 
-/// Appends in a row, each within the delay of the one before, from which on batches pay.
+/// Appends in a row, each within the delay of the one before, from which on batching saves work.
 const STREAK_MIN: u32 = 8;
 /// Bytes of entries at which a batch is sent early.
 const HELD_BYTES_MAX: usize = 256 << 10;
@@ -35,73 +35,91 @@ const READING_DELAYS: u32 = 20;
 /// A follower, as its leader sees it.
 #[derive(Debug, Default)]
 struct Follower {
+    /// Whether it has said that it has no watchers.
     is_unwatched: bool,
+    /// Until when it is expected to read again.
     reads_until: Time,
     /// The last entry whose commit it waits for.
     awaited: u64,
     /// The commit index that it was told.
-    told: u64,
-    /// The batch, and when it is due.
-    held: Option<(Message, Time)>,
+    commit_sent: u64,
+    held: Option<HeldAppend>,
     /// An entry that it has not acknowledged, and when that was sent.
-    timed: Option<(u64, Time)>,
+    unacknowledged: Option<(u64, Time)>,
     /// Moving average of the time until it acknowledges.
     latency: Duration,
 }
 
+/// A batch: the appends for one follower, merged into one.
+#[derive(Debug)]
+struct HeldAppend {
+    append: Message,
+    due: Time,
+}
+
 impl Follower {
-    fn waits(&self, now: Time) -> bool {
-        !self.is_unwatched || now < self.reads_until || self.told < self.awaited
+    /// Whether a client of this follower would notice a delay.
+    fn is_waiting(&self, now: Time) -> bool {
+        !self.is_unwatched || now < self.reads_until || self.commit_sent < self.awaited
     }
 
-    /// A follower that waits gets the entries anyway, so it is preferred unless it is much slower.
+    /// Ranks a follower for the quorum, the lowest first. One that waits gets the entries anyway,
+    /// so it is preferred unless it is much slower.
     fn cost(&self, now: Time) -> Duration {
-        let latency = self.latency.max(self.timed.map_or(Duration::ZERO, |(_, at)| now.since(at)));
-        if self.waits(now) { latency / 2 } else { latency }
+        // An append that is still unanswered counts, or a follower that has failed would keep its
+        // good average.
+        let latency =
+            self.latency.max(self.unacknowledged.map_or(Duration::ZERO, |(_, at)| now.since(at)));
+        if self.is_waiting(now) { latency / 2 } else { latency }
     }
 
     fn send(&mut self, now: Time, append: Message, out: &mut Vec<Message>) {
-        self.told = self.told.max(append.commit.min(end_of(&append).0));
-        self.timed = self.timed.or(append.entries.last().map(|entry| (entry.index, now)));
+        // A follower commits no further than the append reaches.
+        let (last_index, _) = end_of(&append);
+        self.commit_sent = self.commit_sent.max(append.commit.min(last_index));
+        self.unacknowledged =
+            self.unacknowledged.or(append.entries.last().map(|entry| (entry.index, now)));
         out.push(append);
     }
 
     fn release(&mut self, now: Time, out: &mut Vec<Message>) {
-        if let Some((append, _)) = self.held.take() {
+        if let Some(HeldAppend { append, .. }) = self.held.take() {
             self.send(now, append, out);
         }
     }
 
     /// Adds an append to the batch. One that does not fit begins the next batch.
     fn hold(&mut self, now: Time, due: Time, append: Message, out: &mut Vec<Message>) {
+        // A membership change takes effect only where it is applied, so its commit is not delayed.
         if append.entries.iter().any(|entry| entry.r#type() != EntryType::EntryNormal) {
-            self.awaited = self.awaited.max(end_of(&append).0);
+            let (last_index, _) = end_of(&append);
+            self.awaited = self.awaited.max(last_index);
         }
         let rest = match &mut self.held {
-            Some((held, _)) => merge_append(held, append, HELD_BYTES_MAX),
+            Some(held) => merge_append(&mut held.append, append, HELD_BYTES_MAX),
             None => Some(append),
         };
         if let Some(rest) = rest {
             self.release(now, out);
-            self.held = Some((rest, due));
+            self.held = Some(HeldAppend { append: rest, due });
         }
     }
 
     fn is_full(&self) -> bool {
-        let entries = self.held.iter().flat_map(|(held, _)| &held.entries);
+        let entries = self.held.iter().flat_map(|held| &held.append.entries);
         entries.map(|it| it.data.len() + size_of_val(it)).sum::<usize>() >= HELD_BYTES_MAX
     }
 
     /// Sends the batch's entries and keeps its commit index, so that the follower applies many
     /// entries at once.
     fn release_entries(&mut self, now: Time, out: &mut Vec<Message>) {
-        let Some((mut append, due)) = self.held.take() else { return };
-        if append.commit > self.told {
+        let Some(HeldAppend { mut append, due }) = self.held.take() else { return };
+        if append.commit > self.commit_sent {
             let (index, log_term) = end_of(&append);
             let Message { r#type, to, from, term, commit, .. } = append;
             let rest = Message { r#type, to, from, term, commit, ..Message::default() };
-            self.held = Some((Message { index, log_term, ..rest }, due));
-            append.commit = self.told;
+            self.held = Some(HeldAppend { append: Message { index, log_term, ..rest }, due });
+            append.commit = self.commit_sent;
         }
         self.send(now, append, out);
     }
@@ -112,6 +130,7 @@ impl Follower {
 pub(crate) struct AppendBatches {
     delay: Duration,
     followers: BTreeMap<MemberId, Follower>,
+    /// Appends in a row that each came within the delay, up to [`STREAK_MIN`].
     streak: u32,
     appended_at: Time,
 }
@@ -126,7 +145,7 @@ impl AppendBatches {
         let follower = self.followers.entry(MemberId(answer.from)).or_default();
         follower.is_unwatched = !answer.reject && answer.context == UNWATCHED;
         let is_answered = |(index, _): &mut (u64, Time)| !answer.reject && *index <= answer.index;
-        if let Some((_, sent_at)) = follower.timed.take_if(is_answered) {
+        if let Some((_, sent_at)) = follower.unacknowledged.take_if(is_answered) {
             follower.latency = (7 * follower.latency + now.since(sent_at)) / 8;
         }
     }
@@ -148,7 +167,8 @@ impl AppendBatches {
             |it: &Message| it.r#type() == MessageType::MsgApp && !it.entries.is_empty();
         let mut quorum = Vec::new();
         if messages.iter().any(has_entries) {
-            let is_close = now.since(core::mem::replace(&mut self.appended_at, now)) < self.delay;
+            let is_close = now.since(self.appended_at) < self.delay;
+            self.appended_at = now;
             self.streak = if is_close { STREAK_MIN.min(self.streak + 1) } else { 0 };
             // A follower that gets no entries, as during its snapshot, helps no write to commit.
             let gets_entries = |member: MemberId| {
@@ -167,7 +187,7 @@ impl AppendBatches {
                 (MessageType::MsgApp, Some(follower)) => {
                     let is_needed = has_entries(&message) && quorum.contains(&to);
                     follower.hold(now, now + self.delay, message, &mut out);
-                    if self.streak < STREAK_MIN || follower.waits(now) || follower.is_full() {
+                    if self.streak < STREAK_MIN || follower.is_waiting(now) || follower.is_full() {
                         follower.release(now, &mut out);
                     } else if is_needed {
                         follower.release_entries(now, &mut out);
@@ -196,19 +216,22 @@ impl AppendBatches {
     /// Takes out all batches, and forgets the followers.
     pub(crate) fn take_all(&mut self) -> Vec<Message> {
         let followers = core::mem::replace(self, Self::new(self.delay)).followers;
-        followers.into_values().filter_map(|follower| Some(follower.held?.0)).collect()
+        followers.into_values().filter_map(|follower| Some(follower.held?.append)).collect()
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Wake> {
-        let at =
-            self.followers.values().filter_map(|follower| Some(follower.held.as_ref()?.1)).min()?;
+        let at = self
+            .followers
+            .values()
+            .filter_map(|follower| Some(follower.held.as_ref()?.due))
+            .min()?;
         Some(Wake { at, timer: "batch of appends" })
     }
 
     pub(crate) fn check_invariants(&self, now: Time, wake: Time, is_leader: bool) {
         assert!(is_leader || self.followers.is_empty(), "a follower batches appends: {self:?}");
         for follower in self.followers.values() {
-            let is_timed = |(_, due): &(Message, Time)| (wake..=now + self.delay).contains(due);
+            let is_timed = |held: &HeldAppend| (wake..=now + self.delay).contains(&held.due);
             assert!(
                 follower.held.as_ref().is_none_or(is_timed) && !follower.is_full(),
                 "at {now}, with a timer at {wake}, this batch is held: {follower:?}"

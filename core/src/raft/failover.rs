@@ -8,7 +8,10 @@
 //!
 //! A follower suspects a leader that refuses connections, or that is silent for longer than the
 //! follower's tolerance. Any message of the leader ends the suspicion. Once a majority suspects,
-//! its members stand in turns, the best first.
+//! its members stand for election in turns, the best [`Rank`] first. A member "backs" the candidate
+//! of a turn by answering its request for a pre-vote, which raft would ignore while it has a
+//! leader. The "tolerance" grows when a leader that was silent turns out to be alive, and shrinks
+//! slowly.
 //!
 //! Invariants
 //! - Raft's rules for votes are unchanged, so a wrong suspicion costs an election and never data.
@@ -23,8 +26,8 @@ use core::cmp::Reverse;
 use crate::ids::{MemberId, Term};
 use crate::time::{Duration, Time, Wake};
 
-/// The least tolerance, in heartbeat intervals or in tenths of the election timeout: whoever raises
-/// only that timeout wants fewer elections, too.
+/// The least tolerance, in heartbeat intervals or in tenths of the election timeout, whichever is
+/// longer: an operator who raises only that timeout wants fewer early elections, too.
 const TOLERANCE_TICKS: u32 = 3;
 /// Election timeouts without a long silence after which the tolerance is halved.
 const QUIET_ELECTIONS: u32 = 120;
@@ -32,7 +35,8 @@ const QUIET_ELECTIONS: u32 = 120;
 const TURN_TICKS: u32 = 3;
 /// Heartbeat intervals for which the suspicion of another member counts. It is repeated in each.
 const REPORT_TICKS: u32 = 2;
-/// Heartbeat intervals for which a member listens after it did not run.
+/// Heartbeat intervals after a pause of this member in which it suspects nobody: the leader's
+/// messages may be waiting in its inbox.
 const LISTENING_TICKS: u32 = 2;
 /// Divisor of the heartbeat interval: how long a candidate waits for members that may be better.
 const SETTLING_PART: u32 = 4;
@@ -47,9 +51,15 @@ pub(crate) struct Rank {
     pub(crate) member: Reverse<MemberId>,
 }
 
+impl Rank {
+    pub(crate) const fn id(self) -> MemberId {
+        self.member.0
+    }
+}
+
 /// The leader that this member follows, or followed last.
 #[derive(Clone, Copy, Debug)]
-struct Leader {
+struct WatchedLeader {
     member: MemberId,
     term: Term,
     heard_at: Time,
@@ -59,13 +69,16 @@ struct Leader {
     has_stood: bool,
 }
 
+/// This member's belief that its leader has failed.
 #[derive(Debug, Default)]
 struct Suspicion {
+    /// Whether the other voters have been told since the last tick.
     is_told: bool,
     /// Since when a majority shares it.
     agreed_at: Option<Time>,
     /// The candidate of the last turn, which may be this member, and the end of that turn.
     backed: Option<(MemberId, Time)>,
+    /// When this member's own turn begins, if it waits for that.
     stands_at: Option<Time>,
 }
 
@@ -77,12 +90,14 @@ pub(crate) struct Voters<F> {
     pub(crate) is_quorum_with: F,
 }
 
-/// The work that a suspicion asks for now.
+/// What a member that suspects its leader must do now.
 #[derive(Debug, Default)]
-pub(crate) struct Steps {
+pub(crate) struct FailoverActions {
+    /// Whether it sends its suspicion to the other voters.
     pub(crate) tells_others: bool,
     /// Whether a majority has just been reached.
     pub(crate) is_agreed: bool,
+    /// Whether it stands for election.
     pub(crate) stands: bool,
 }
 
@@ -96,9 +111,9 @@ pub(crate) struct Failover {
     tolerance_set_at: Time,
     /// A member that did not run suspects no silence before this time.
     listens_until: Time,
-    leader: Option<Leader>,
+    leader: Option<WatchedLeader>,
     /// The leader before it, which may turn out to be alive.
-    former: Option<Leader>,
+    former: Option<WatchedLeader>,
     suspicion: Option<Suspicion>,
     /// The other voters that suspect this leader, and when each has said so.
     reports: BTreeMap<MemberId, (Rank, Time)>,
@@ -124,7 +139,8 @@ impl Failover {
     /// Notes a message of this member's leader.
     pub(crate) fn follow(&mut self, now: Time, member: MemberId, term: Term) {
         self.handle_term(term);
-        let leader = Leader { member, term, heard_at: now, has_refused: false, has_stood: false };
+        let leader =
+            WatchedLeader { member, term, heard_at: now, has_refused: false, has_stood: false };
         self.leader = Some(leader);
         self.suspicion = None;
     }
@@ -137,13 +153,14 @@ impl Failover {
     }
 
     pub(crate) fn end_watch(&mut self) {
+        // A suspected leader may still turn out to be alive, and then the tolerance was too low.
         self.former = self.leader.take().filter(|_| self.suspicion.is_some());
         self.suspicion = None;
         self.reports.clear();
     }
 
-    /// Learns from a message of any member how long a living leader can be silent. Returns the new
-    /// tolerance after a false alarm. A leader that `stands` for election had stepped down.
+    /// Notes a message of any member. If that is the present or former leader, raises the tolerance
+    /// to twice the silence that it has survived. Returns the new tolerance after a false alarm.
     pub(crate) fn note_alive(
         &mut self,
         now: Time,
@@ -156,6 +173,8 @@ impl Failover {
         let former = self.former.take_if(|it| it.member == member);
         let leader = former.or(self.leader.filter(|it| it.member == member))?;
         let silence = now.since(leader.heard_at);
+        // A leader that stands for election had stepped down, so its silence says nothing about the
+        // network.
         if stands || leader.has_stood {
             return None;
         }
@@ -176,7 +195,10 @@ impl Failover {
     }
 
     pub(crate) fn handle_refused(&mut self, member: MemberId) {
-        self.former.take_if(|it| it.member == member);
+        // Its process has ended, so its silence was no false alarm.
+        if self.former.is_some_and(|it| it.member == member) {
+            self.former = None;
+        }
         if let Some(leader) = self.leader.as_mut().filter(|it| it.member == member) {
             leader.has_refused = true;
             self.suspicion.get_or_insert_default();
@@ -186,7 +208,7 @@ impl Failover {
     /// Notes that another voter suspects the leader of that term.
     pub(crate) fn handle_report(&mut self, now: Time, term: Term, rank: Rank) {
         if self.leader.is_some_and(|leader| leader.term == term) {
-            self.reports.insert(rank.member.0, (rank, now));
+            self.reports.insert(rank.id(), (rank, now));
         }
     }
 
@@ -213,10 +235,10 @@ impl Failover {
         if let Some(suspicion) = &mut self.suspicion {
             suspicion.is_told = false;
         }
-        let least = self.tolerance_min;
+        let tolerance_min = self.tolerance_min;
         let is_quiet = now.since(self.tolerance_set_at) >= QUIET_ELECTIONS * self.election_timeout;
-        if is_quiet && self.tolerance > least {
-            self.tolerance = least.max(self.tolerance / 2);
+        if is_quiet && self.tolerance > tolerance_min {
+            self.tolerance = tolerance_min.max(self.tolerance / 2);
             self.tolerance_set_at = now;
             self.check_silence(now);
         }
@@ -244,33 +266,36 @@ impl Failover {
         }
     }
 
-    pub(crate) fn poll_steps(
+    pub(crate) fn poll_actions(
         &mut self,
         now: Time,
         voters: &Voters<impl Fn(&[MemberId]) -> bool>,
-    ) -> Steps {
-        let Some(suspicion) = &mut self.suspicion else { return Steps::default() };
-        let tells_others = !core::mem::replace(&mut suspicion.is_told, true);
-        let mut steps = Steps { tells_others, ..Steps::default() };
+    ) -> FailoverActions {
+        let Some(suspicion) = &mut self.suspicion else { return FailoverActions::default() };
+        let mut actions =
+            FailoverActions { tells_others: !suspicion.is_told, ..FailoverActions::default() };
+        suspicion.is_told = true;
         self.reports.retain(|_, (_, at)| now.since(*at) < REPORT_TICKS * self.tick);
         suspicion.stands_at = None;
         if !(voters.is_quorum_with)(&Vec::from_iter(self.reports.keys().copied())) {
-            return steps;
+            return actions;
         }
-        steps.is_agreed = suspicion.agreed_at.is_none();
+        actions.is_agreed = suspicion.agreed_at.is_none();
         let agreed_at = *suspicion.agreed_at.get_or_insert(now);
         let first_at = match suspicion.backed {
+            // All others have reported, so no better candidate can turn up.
             None if self.reports.len() >= voters.others => agreed_at,
             // The turns of the others end a little later than the candidate's own.
             backed => backed.map_or(agreed_at, |(_, until)| until) + self.tick / SETTLING_PART,
         };
+        // Each better candidate has a turn first, so that two never stand at once.
         let better = self.reports.values().filter(|(rank, _)| *rank > voters.own).count();
         let at = first_at + better as u32 * TURN_TICKS * self.tick;
         if voters.own.may_stand {
             suspicion.stands_at = (now < at).then_some(at);
-            steps.stands = at <= now && self.back(now, voters.own.member.0);
+            actions.stands = at <= now && self.back(now, voters.own.id());
         }
-        steps
+        actions
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Wake> {

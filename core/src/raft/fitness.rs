@@ -5,6 +5,10 @@
 //!   fault  X------------- tolerance ------>unfit....over|fit
 //! ```
 //!
+//! A member is unfit if it is cut off from a majority, its data is damaged, its disk is nearly
+//! full, it has stopped applying, or it takes too long to acknowledge a committed entry. The
+//! "tolerance" is the time for which it may be silent or late before that counts.
+//!
 //! Invariants
 //! - Trouble that all members share makes none unfit. So a disk counts as slow only by an entry
 //!   that a quorum has, and a missing leader only if the silent voters could elect one.
@@ -35,7 +39,7 @@ pub(crate) enum Contact {
 
 /// The replica's contact and log positions at a tick.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Signs {
+pub(crate) struct ReplicaStatus {
     pub(crate) contact: Contact,
     pub(crate) committed: LogIndex,
     pub(crate) persisted: LogIndex,
@@ -44,7 +48,14 @@ pub(crate) struct Signs {
     pub(crate) is_sole_voter: bool,
 }
 
-/// One member's watch over itself.
+/// A log index, and the ticks for which this member has been stuck at it.
+#[derive(Clone, Copy, Debug, Default)]
+struct IndexWait {
+    index: LogIndex,
+    ticks: usize,
+}
+
+/// One member's check of its own health.
 #[derive(Debug, Default)]
 pub(crate) struct Fitness {
     opened_at: Time,
@@ -55,15 +66,17 @@ pub(crate) struct Fitness {
     pub(crate) is_paused: bool,
     /// The commit index of the leader's last append.
     pub(crate) leader_commit: LogIndex,
-    /// That of its last heartbeat, which ends where it has this member's acknowledgements.
+    /// The commit index of the leader's heartbeat, if one came since the last tick. A leader caps
+    /// it at what this member has acknowledged, so it shows which acknowledgements have arrived.
     pub(crate) acknowledged: Option<LogIndex>,
+    /// Consecutive ticks at which the contact was [`Lost`](Contact::Lost).
     lost_ticks: usize,
     /// A committed entry that this member must acknowledge, and the ticks that it has taken.
-    owed: (LogIndex, usize),
+    acknowledging: IndexWait,
     /// Why the last such entry was late, if it was.
-    late: Option<Unfit>,
+    late_reason: Option<Unfit>,
     /// The last applied entry, and the ticks for which the next one has waited.
-    applying: (LogIndex, usize),
+    applying: IndexWait,
     unfit: Option<Unfit>,
 }
 
@@ -91,20 +104,27 @@ impl Fitness {
         self.acknowledged = None;
     }
 
-    /// Returns the new verdict, if it has changed.
-    pub(crate) fn on_tick(&mut self, signs: Signs) -> Option<Option<Unfit>> {
-        let is_cut_off = self.watch_contact(signs.contact);
-        self.watch_log(signs);
-        let is_stuck = self.watch_applying(signs);
+    /// Returns why this member is unfit, if it is.
+    pub(crate) const fn unfit(&self) -> Option<Unfit> {
+        self.unfit
+    }
+
+    /// Returns whether [`unfit`](Self::unfit) has changed.
+    pub(crate) fn on_tick(&mut self, status: ReplicaStatus) -> bool {
+        let is_cut_off = self.watch_contact(status.contact);
+        self.watch_log(status);
+        let is_stuck = self.watch_applying(status);
         let reasons = [
             is_cut_off.then_some(Unfit::CutOff),
-            signs.is_damaged.then_some(Unfit::Damaged),
+            status.is_damaged.then_some(Unfit::Damaged),
             self.is_paused.then_some(Unfit::DiskFull),
             is_stuck.then_some(Unfit::NotApplying),
-            self.late,
+            self.late_reason,
         ];
-        let unfit = reasons.into_iter().flatten().next().filter(|_| !signs.is_sole_voter);
-        (core::mem::replace(&mut self.unfit, unfit) != unfit).then_some(unfit)
+        let before = self.unfit;
+        // Whatever keeps the only voter from serving stops the whole cluster.
+        self.unfit = if status.is_sole_voter { None } else { reasons.into_iter().flatten().next() };
+        self.unfit != before
     }
 
     /// Returns whether the member is cut off. That ends only with a leader, because the messages
@@ -120,33 +140,44 @@ impl Fitness {
         self.lost_ticks == TICKS
     }
 
-    fn watch_log(&mut self, signs: Signs) {
-        let committed = signs.committed.max(self.leader_commit);
-        let owed = self.owed.0.min(committed);
-        let ticks = self.owed.1;
-        let is_written = signs.persisted >= owed;
-        // Only a new heartbeat shows that the leader still lacks the acknowledgement.
-        let is_unheard = match self.acknowledged.take() {
-            None if is_written && ticks > 0 && signs.contact == Contact::Follows => return,
-            acknowledged => acknowledged.is_some_and(|index| index < owed),
-        };
-        if is_written && !is_unheard {
-            self.late.take_if(|_| ticks < self.log_ticks_max);
-            self.owed = (committed, 0);
+    /// Times the acknowledgement of one committed entry after another, and sets `late_reason`.
+    fn watch_log(&mut self, status: ReplicaStatus) {
+        let committed = status.committed.max(self.leader_commit);
+        // The known commit index falls when a leader is forgotten.
+        let awaited = self.acknowledging.index.min(committed);
+        let ticks = self.acknowledging.ticks;
+        let is_written = status.persisted >= awaited;
+        let acknowledged = self.acknowledged.take();
+        // Only a new heartbeat shows whether the leader still lacks the acknowledgement. Without
+        // one, a wait that has begun neither ends nor grows.
+        let needs_heartbeat = is_written && ticks > 0 && status.contact == Contact::Follows;
+        if needs_heartbeat && acknowledged.is_none() {
             return;
         }
-        self.owed.1 = self.log_ticks_max.min(ticks + 1);
-        if self.owed.1 == self.log_ticks_max {
-            self.late.get_or_insert(if is_written { Unfit::CutOff } else { Unfit::LogBehind });
+        let leader_lacks_acknowledgement = acknowledged.is_some_and(|index| index < awaited);
+        if is_written && !leader_lacks_acknowledgement {
+            // Only an entry that was in time makes the member fit again. Otherwise a disk that is
+            // always slow would seem to recover with each write that it finishes.
+            if ticks < self.log_ticks_max {
+                self.late_reason = None;
+            }
+            self.acknowledging = IndexWait { index: committed, ticks: 0 };
+            return;
+        }
+        self.acknowledging.ticks = self.log_ticks_max.min(ticks + 1);
+        if self.acknowledging.ticks == self.log_ticks_max && self.late_reason.is_none() {
+            // If the entry is on disk, this member hears the leader but is not heard by it.
+            self.late_reason = Some(if is_written { Unfit::CutOff } else { Unfit::LogBehind });
         }
     }
 
     /// Returns whether applying has stood still for too long.
-    fn watch_applying(&mut self, signs: Signs) -> bool {
-        let (applied, ticks) = self.applying;
-        let waits = applied == signs.applied && applied < signs.committed.min(signs.persisted);
-        let ticks = if waits { self.apply_ticks_max.min(ticks + 1) } else { 0 };
-        self.applying = (signs.applied, ticks);
+    fn watch_applying(&mut self, status: ReplicaStatus) -> bool {
+        // An entry is applied only when it is on this disk, too. `watch_log` times that wait.
+        let has_work = status.applied < status.committed.min(status.persisted);
+        let is_stuck = has_work && status.applied == self.applying.index;
+        let ticks = if is_stuck { self.apply_ticks_max.min(self.applying.ticks + 1) } else { 0 };
+        self.applying = IndexWait { index: status.applied, ticks };
         ticks == self.apply_ticks_max
     }
 }

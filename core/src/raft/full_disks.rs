@@ -11,11 +11,11 @@ use crate::ids::MemberId;
 
 /// The members to which replication is paused.
 #[derive(Debug, Default)]
-pub(crate) struct Paused {
+pub(crate) struct PausedFollowers {
     members: Vec<MemberId>,
 }
 
-impl Paused {
+impl PausedFollowers {
     /// Replaces the paused members. Returns those that are no longer paused.
     pub(crate) fn replace(&mut self, members: Vec<MemberId>) -> Vec<MemberId> {
         let mut before = core::mem::replace(&mut self.members, members);

@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | `MsgHeartbeat` | `reject_hint` | the last entry that all members have |
 //! | `MsgHeartbeat` | `commit_term` | the term of the entry that it commits, unless that is cut |
-//! | `MsgApp` | `reject_hint` | the [fingerprint](super::parted_logs) of the entry before it |
+//! | `MsgApp` | `reject_hint` | the [fingerprint](super::divergence) of the entry before it |
 //! | `MsgReadIndexResp` | `log_term`, `reject_hint` | term and fingerprint of a disputed entry |
 //! | `MsgApp`, `MsgHeartbeat` | `priority` | the sender's priority |
 //! | `MsgHeartbeatResp` | `priority` | the sender's priority, or [`UNFIT`] |
@@ -17,8 +17,8 @@
 //! | that message | `log_term`, `index` | the end of the sender's log |
 //! | that message | `reject_hint` | 1 if the sender may stand |
 //! | `MsgAppResp` | `context` | [`UNWATCHED`] |
-//! | `MsgApp`, `MsgHeartbeat`, `MsgSnap` | `request_snapshot` | a [stamp](super::expiry) |
-//! | `MsgProp` | `index` of each entry | the stamp at which it expires |
+//! | `MsgApp`, `MsgHeartbeat`, `MsgSnap` | `request_snapshot` | a [timestamp](super::expiry) |
+//! | `MsgProp` | `index` of each entry | the timestamp at which it expires |
 
 use core::cmp::Reverse;
 
@@ -41,13 +41,14 @@ pub(crate) const fn short_id(member: MemberId) -> u64 {
 }
 
 pub(crate) fn encode_suspicion(own: Rank, term: Term, to: MemberId) -> Message {
+    let (log_term, index) = own.log_end;
     Message {
         r#type: MessageType::MsgHeartbeatResp as i32,
         to: to.get(),
-        from: own.member.0.get(),
+        from: own.id().get(),
         term: term.get(),
-        log_term: own.log_end.0,
-        index: own.log_end.1,
+        log_term,
+        index,
         reject: true,
         reject_hint: own.may_stand.into(),
         priority: own.priority,

@@ -4,7 +4,7 @@
 //! contradict the rules are refused in `message/mod.rs`, so only a defect of this member breaks
 //! one.
 
-use super::node::Work;
+use super::node::ReadyWork;
 use crate::error::StorageFault;
 use crate::ids::{LogIndex, Term};
 use crate::invariants::require;
@@ -21,7 +21,7 @@ pub(crate) struct WrittenLog {
 
 impl WrittenLog {
     /// Checks the batch that is to be written next.
-    pub(crate) fn check_batch(self, work: &Work) -> Result<(), StorageFault> {
+    pub(crate) fn check_batch(self, work: &ReadyWork) -> Result<(), StorageFault> {
         let hard_state = work.hard_state.unwrap_or(self.hard_state);
         check_hard_state(self.hard_state, hard_state)?;
         let mut committed = self.hard_state.commit.max(self.emitted);
@@ -71,20 +71,20 @@ mod tests {
         emitted: LogIndex(6),
     };
 
-    fn hard_state(term: u64, vote: u64, commit: u64) -> Work {
+    fn hard_state(term: u64, vote: u64, commit: u64) -> ReadyWork {
         let hard_state = Some(HardState { term: Term(term), vote, commit: LogIndex(commit) });
-        Work { hard_state, ..Work::default() }
+        ReadyWork { hard_state, ..ReadyWork::default() }
     }
 
-    fn entries(positions: &[(u64, u64)]) -> Work {
+    fn entries(positions: &[(u64, u64)]) -> ReadyWork {
         let entry =
             |&(index, term)| Entry { index: LogIndex(index), term: Term(term), ..Entry::default() };
-        Work { entries: positions.iter().map(entry).collect(), ..Work::default() }
+        ReadyWork { entries: positions.iter().map(entry).collect(), ..ReadyWork::default() }
     }
 
-    fn snapshot(index: u64, positions: &[(u64, u64)]) -> Work {
+    fn snapshot(index: u64, positions: &[(u64, u64)]) -> ReadyWork {
         let snapshot = SnapshotMetadata { index: LogIndex(index), ..SnapshotMetadata::default() };
-        Work { snapshot: Some(snapshot), ..entries(positions) }
+        ReadyWork { snapshot: Some(snapshot), ..entries(positions) }
     }
 
     #[test]

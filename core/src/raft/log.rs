@@ -18,7 +18,7 @@ use crate::time::Time;
 
 /// Entries after `start`, and the state that raft reads from its storage.
 pub(crate) struct Log {
-    start: Point,
+    start: EntryId,
     entries: VecDeque<Entry>,
     bytes: u64,
     applied: u64,
@@ -56,7 +56,7 @@ impl fmt::Debug for Log {
 
 /// An entry's index and term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Point {
+pub(crate) struct EntryId {
     pub(crate) index: u64,
     pub(crate) term: u64,
 }
@@ -65,7 +65,7 @@ impl Log {
     /// Opens the log as it was found: `entries` follow `start` without gaps, and none of them is
     /// applied yet.
     pub(crate) fn open(
-        start: Point,
+        start: EntryId,
         entries: Vec<Entry>,
         hard: HardState,
         conf: ConfState,
@@ -86,7 +86,7 @@ impl Log {
     }
 
     /// Returns the last entry that was cut.
-    pub(crate) fn start(&self) -> Point {
+    pub(crate) fn start(&self) -> EntryId {
         self.start
     }
 
@@ -119,7 +119,7 @@ impl Log {
     }
 
     /// Starts over behind a snapshot.
-    pub(crate) fn restart(&mut self, start: Point) {
+    pub(crate) fn restart(&mut self, start: EntryId) {
         self.entries.clear();
         self.bytes = 0;
         self.unapplied_bytes = 0;
@@ -153,7 +153,7 @@ impl Log {
         for entry in self.entries.drain(..gone) {
             self.bytes -= size(&entry);
         }
-        self.start = Point { index, term };
+        self.start = EntryId { index, term };
         let is_outdated = |snapshot: &Snapshot| snapshot.get_metadata().index < index;
         if self.snapshot.as_ref().is_some_and(is_outdated) {
             self.snapshot = None;
@@ -235,7 +235,7 @@ impl Log {
         let mut bytes = 0;
         let mut unapplied_bytes = 0;
         for entry in &self.entries {
-            let this = Point { index: entry.index, term: entry.term };
+            let this = EntryId { index: entry.index, term: entry.term };
             let follows = this.index == last.index + 1 && this.term >= last.term;
             assert!(follows, "the entry {this:?} follows {last:?} in the log");
             last = this;
@@ -345,7 +345,7 @@ mod tests {
     }
 
     fn log(entries: Vec<Entry>) -> Log {
-        let start = Point { index: 10, term: 2 };
+        let start = EntryId { index: 10, term: 2 };
         Log::open(start, entries, HardState::default(), ConfState::default())
     }
 
@@ -381,7 +381,7 @@ mod tests {
         assert_eq!(log.cut_point(18, 4, 0), 18);
         assert_eq!(log.cut_point(18, 100, 10_000), 10);
         log.cut(14);
-        assert_eq!((log.start(), log.bytes), (Point { index: 14, term: 2 }, 600));
+        assert_eq!((log.start(), log.bytes), (EntryId { index: 14, term: 2 }, 600));
         log.cut(14);
         log.cut(12);
         assert_eq!(log.start().index, 14);

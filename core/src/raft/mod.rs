@@ -4,7 +4,7 @@
 //!  Propose, Peer, Persisted, Applied ...          Persist, Send, Committed ...
 //!            |                                             ^
 //!            v                                             |
-//!    message/mod.rs (checks) --> node.rs (the raft crate) --> unsynced.rs (what must wait)
+//!    message/mod.rs (checks) --> node/   (the raft crate) --> unsynced.rs (what must wait)
 //!                              |         |                |
 //!                           log.rs confchange/mod.rs election_timeout.rs
 //! ```
@@ -13,6 +13,9 @@
 //! one append to each follower and one `Persist`. A follower acknowledges its append once its own
 //! disk has it. When the second of three disks has it, it is committed, and handed out as
 //! `Committed` as soon as this member's own disk has it too.
+//!
+//! In this folder, "the crate" is the `raft` library. A "read barrier" is Raft's ReadIndex. To
+//! "cut" the log is to compact it, and to "stand" is to campaign.
 //!
 //! Invariants
 //! - Promises to a peer (votes, acknowledged appends) are on disk before they are sent.
@@ -36,6 +39,7 @@
 pub(crate) mod append_batches;
 pub(crate) mod barrier;
 pub(crate) mod confchange;
+pub(crate) mod divergence;
 pub(crate) mod election_timeout;
 pub(crate) mod expiry;
 pub(crate) mod failover;
@@ -49,7 +53,6 @@ pub(crate) mod message;
 pub(crate) mod node;
 pub(crate) mod opening;
 pub(crate) mod own_disk_lag;
-pub(crate) mod parted_logs;
 pub(crate) mod pointers;
 pub(crate) mod priorities;
 mod raw_node;

@@ -10,6 +10,9 @@
 //! any of its followers would be. One late write says little; only when most of them are late for a
 //! while, another member should lead. The same holds for a disk that stalls while a quorum goes on.
 //! If all disks stall, nothing is committed and nothing lags, so the leader stays.
+//!
+//! After each handover this member backs off: for a while, a slow disk does not make it hand over
+//! again, and a stalled one only later.
 
 use crate::ids::LogIndex;
 use crate::time::{Duration, Time};
@@ -18,23 +21,23 @@ use crate::time::{Duration, Time};
 const LATE_PART: u32 = 32;
 /// Divisor of the election timeout: the total lag at which another member should lead.
 const LAG_MAX_PART: u32 = 2;
-/// Divisor of that total: the most that one late write adds, because a pause is not a slow disk,
-/// and what a write in time subtracts.
+/// Divisor of that total. One late write adds at most this part, because a single pause is not a
+/// slow disk. A write in time subtracts as much.
 const SAMPLE_PART: u32 = 4;
-/// Election timeouts until the next attempt: when disks are slow in turns, leadership must not move
+/// Election timeouts of the first back-off: when disks are slow in turns, leadership must not move
 /// each time.
-const REST_ELECTIONS: u32 = 20;
-/// A rest doubles if the last handover has not helped, up to this many election timeouts.
-const REST_ELECTIONS_MAX: u32 = 640;
+const BACKOFF_ELECTIONS: u32 = 20;
+/// The back-off doubles if the last handover has not helped, up to this many election timeouts.
+const BACKOFF_ELECTIONS_MAX: u32 = 640;
 /// Divisor of the election timeout: the lag that shows a stall to be this disk's alone.
 const STALL_LAG_PART: u32 = 4;
-/// That lag during a rest, in election timeouts. A stalled leader renews no leases, so it must
+/// That lag during a back-off, in election timeouts. A stalled leader renews no leases, so it must
 /// not stay for long.
-const RESTING_STALL_ELECTIONS: u32 = 2;
+const BACKOFF_STALL_ELECTIONS: u32 = 2;
 
 /// A leader's reaction to its stalled disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StallStep {
+pub(crate) enum StallAction {
     HandOver,
     /// No other member has taken leadership over.
     StepDown,
@@ -42,96 +45,98 @@ pub(crate) enum StallStep {
 
 /// The lag of one member's log, while it leads.
 #[derive(Debug)]
-pub(crate) struct Lag {
+pub(crate) struct OwnDiskLag {
     election_timeout: Duration,
     /// The entry that a quorum has and this disk has not, and since when.
-    waits: Option<(LogIndex, Time)>,
+    awaited: Option<(LogIndex, Time)>,
     /// Last entry durable here, as of the last call.
     persisted: LogIndex,
     /// The total lag of late writes, less what writes in time subtracted.
-    late: Duration,
-    rest: Duration,
-    rests_until: Time,
+    total_lag: Duration,
+    backoff: Duration,
+    backoff_until: Time,
     /// When the handover for the present stall counts as failed.
     steps_down_at: Option<Time>,
 }
 
-impl Lag {
+impl OwnDiskLag {
     pub(crate) fn new(election_timeout: Duration) -> Self {
         Self {
             election_timeout,
-            waits: None,
+            awaited: None,
             persisted: LogIndex(0),
-            late: Duration::ZERO,
-            rest: Duration::ZERO,
-            rests_until: Time::ZERO,
+            total_lag: Duration::ZERO,
+            backoff: Duration::ZERO,
+            backoff_until: Time::ZERO,
             steps_down_at: None,
         }
     }
 
     /// Resets the measurement, because this member does not lead.
     pub(crate) fn forget(&mut self) {
-        self.waits = None;
-        self.late = Duration::ZERO;
+        self.awaited = None;
+        self.total_lag = Duration::ZERO;
     }
 
-    /// Measures a leader's lag. Returns the last one if another member should lead.
+    /// Measures a leader's lag. If another member should lead, returns the lag of the last write.
     pub(crate) fn observe(
         &mut self,
         now: Time,
         committed: LogIndex,
         persisted: LogIndex,
     ) -> Option<Duration> {
-        let is_written = core::mem::replace(&mut self.persisted, persisted) < persisted;
-        let lag = match self.waits {
+        let is_written = self.persisted < persisted;
+        self.persisted = persisted;
+        let lag = match self.awaited {
             Some((index, since)) if index <= persisted => Some(now.since(since)),
+            // This disk had the entry no later than a quorum.
             None if is_written => Some(Duration::ZERO),
             _ => None,
         };
         if let Some(lag) = lag {
-            self.waits = None;
+            self.awaited = None;
             self.note(lag);
         }
-        if self.waits.is_none() && committed > persisted {
-            self.waits = Some((committed, now));
+        if self.awaited.is_none() && committed > persisted {
+            self.awaited = Some((committed, now));
         }
         let lag = lag?;
-        if self.late < self.lag_max() || now < self.rests_until {
+        if self.total_lag < self.lag_max() || now < self.backoff_until {
             return None;
         }
-        self.late = Duration::ZERO;
-        self.begin_rest(now);
+        self.total_lag = Duration::ZERO;
+        self.begin_backoff(now);
         Some(lag)
     }
 
     /// Returns the step that is due if the disk of this leader `has_stalled`.
-    pub(crate) fn poll_stall(&mut self, now: Time, has_stalled: bool) -> Option<StallStep> {
-        let Some((_, since)) = self.waits.filter(|_| has_stalled) else {
+    pub(crate) fn poll_stall(&mut self, now: Time, has_stalled: bool) -> Option<StallAction> {
+        let Some((_, since)) = self.awaited.filter(|_| has_stalled) else {
             self.steps_down_at = None;
             return None;
         };
         if let Some(at) = self.steps_down_at {
-            return (at <= now).then_some(StallStep::StepDown);
+            return (at <= now).then_some(StallAction::StepDown);
         }
-        let lag_max = match now < self.rests_until {
-            true => RESTING_STALL_ELECTIONS * self.election_timeout,
+        let lag_max = match now < self.backoff_until {
+            true => BACKOFF_STALL_ELECTIONS * self.election_timeout,
             false => self.election_timeout / STALL_LAG_PART,
         };
         if now.since(since) < lag_max {
             return None;
         }
         self.steps_down_at = Some(now + self.election_timeout / 2);
-        self.begin_rest(now);
-        Some(StallStep::HandOver)
+        self.begin_backoff(now);
+        Some(StallAction::HandOver)
     }
 
-    /// A handover has not helped if this member soon leads and lags again.
-    fn begin_rest(&mut self, now: Time) {
-        self.rest = match now < self.rests_until + self.rest {
-            true => (2 * self.rest).min(REST_ELECTIONS_MAX * self.election_timeout),
-            false => REST_ELECTIONS * self.election_timeout,
+    fn begin_backoff(&mut self, now: Time) {
+        // The last handover has not helped if this member so soon leads and lags again.
+        self.backoff = match now < self.backoff_until + self.backoff {
+            true => (2 * self.backoff).min(BACKOFF_ELECTIONS_MAX * self.election_timeout),
+            false => BACKOFF_ELECTIONS * self.election_timeout,
         };
-        self.rests_until = now + self.rest;
+        self.backoff_until = now + self.backoff;
     }
 
     pub(crate) fn check_invariants(
@@ -141,24 +146,24 @@ impl Lag {
         persisted: LogIndex,
     ) {
         if !is_leader {
-            let is_reset = self.waits.is_none() && self.late.is_zero();
+            let is_reset = self.awaited.is_none() && self.total_lag.is_zero();
             return assert!(is_reset, "a follower measures the lag of its log: {self:?}");
         }
-        let waits_for = self.waits.map_or(persisted, |(index, _)| index);
+        let waits_for = self.awaited.map_or(persisted, |(index, _)| index);
         assert!(
             self.persisted == persisted
                 && (waits_for > persisted) == (committed > persisted)
-                && self.late <= self.lag_max(),
+                && self.total_lag <= self.lag_max(),
             "the log is committed up to {committed} and durable up to {persisted}, but {self:?}"
         );
     }
 
     fn note(&mut self, lag: Duration) {
         let most = self.lag_max() / SAMPLE_PART;
-        self.late = if lag < self.election_timeout / LATE_PART {
-            self.late.saturating_sub(most)
+        self.total_lag = if lag < self.election_timeout / LATE_PART {
+            self.total_lag.saturating_sub(most)
         } else {
-            (self.late + lag.min(most)).min(self.lag_max())
+            (self.total_lag + lag.min(most)).min(self.lag_max())
         };
     }
 
@@ -175,14 +180,14 @@ mod tests {
 
     /// A quorum has each entry 1 ms after it was proposed, this disk `lag` ms later, or before.
     struct Cluster {
-        lag: Lag,
+        lag: OwnDiskLag,
         now: Time,
         index: u64,
     }
 
     impl Cluster {
         fn new() -> Self {
-            Self { lag: Lag::new(ELECTION), now: Time::ZERO, index: 0 }
+            Self { lag: OwnDiskLag::new(ELECTION), now: Time::ZERO, index: 0 }
         }
 
         fn write(&mut self, lag: u64) -> Option<Duration> {

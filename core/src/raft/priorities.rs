@@ -1,9 +1,9 @@
 //! Moves leadership to the healthy voter with the highest priority.
 //!
 //! Appends, heartbeats and answers to heartbeats carry their sender's priority. The leader hands
-//! over to a follower with a higher one than its own, once that follower has kept up for a
-//! probation, in which it has reached all voters that the leader hears. Priorities never influence
-//! a vote.
+//! over to a follower with a higher one than its own, once that follower has passed a "probation":
+//! a time in which it has kept up with the log, and has reached all voters that the leader hears.
+//! Priorities never influence a vote.
 //!
 //! Each election prolongs all leases, so leadership must not move to and fro. The probation doubles
 //! for a member that keeps losing leadership, or fails to take it, until it outlasts any lease. The
@@ -18,11 +18,13 @@ use crate::time::{Duration, Time};
 
 /// Election timeouts for which a follower must have kept up.
 const PROBATION_ELECTIONS: u32 = 10;
-/// Doublings that a burst of failures can cause. Further ones need failures over as long a time.
+/// Doublings of the probation that a burst of failures can cause. Beyond that, a probation is no
+/// longer than the time for which the member has kept failing.
 const BURST_DOUBLINGS_MAX: u32 = 5;
 /// Probations for which a member must lead until its failures are forgotten.
 const STEADY_PROBATIONS: u32 = 6;
 
+/// A voter that answers this leader.
 #[derive(Debug)]
 struct Follower {
     priority: i64,
@@ -30,10 +32,10 @@ struct Follower {
     /// Since when it has kept up.
     fit_since: Time,
     /// The entry that it has to acknowledge next, and since when.
-    owed: LogIndex,
-    owed_since: Time,
-    /// When an entry was last appended to try its disk.
-    tried_at: Time,
+    awaited: LogIndex,
+    awaited_since: Time,
+    /// When an entry was last appended to test its disk.
+    disk_tested_at: Time,
 }
 
 impl Follower {
@@ -43,13 +45,14 @@ impl Follower {
             priority,
             heard_at: now,
             fit_since: now,
-            owed: LogIndex(0),
-            owed_since: now,
-            tried_at: Time::ZERO,
+            awaited: LogIndex(0),
+            awaited_since: now,
+            disk_tested_at: Time::ZERO,
         }
     }
 }
 
+/// The last known leader.
 #[derive(Clone, Copy, Debug)]
 struct Leader {
     member: MemberId,
@@ -65,9 +68,9 @@ struct Failures {
 }
 
 /// A leader's step towards a preferred successor.
-pub(crate) enum Step {
+pub(crate) enum PriorityAction {
     /// Append an empty entry: in an idle cluster, a member keeps up even if its disk hangs.
-    TryDisk,
+    TestDisk,
     HandOver(MemberId),
 }
 
@@ -117,6 +120,8 @@ impl Priorities {
 
     /// Notes who leads, or is about to.
     pub(crate) fn note_leader(&mut self, now: Time, member: MemberId, priority: i64) {
+        // Priorities never move leadership to a lower one, so in that case the former leader has
+        // failed.
         if let Some(former) = self.leader.take_if(|leader| leader.member != member)
             && former.priority > priority
         {
@@ -140,8 +145,8 @@ impl Priorities {
         self.failures.retain(|member, _| is_member(*member));
     }
 
-    /// Notes a voter's answer to this leader's heartbeat, which may have the [`short_id`] of a
-    /// voter that it misses.
+    /// Notes a voter's answer to this leader's heartbeat. `unreached` is the [`short_id`] of a
+    /// voter that the sender cannot reach, or 0.
     pub(crate) fn handle_answer(
         &mut self,
         now: Time,
@@ -149,6 +154,7 @@ impl Priorities {
         priority: i64,
         unreached: u64,
     ) {
+        // As leader, the sender would lose a voter that this leader still hears.
         let would_cut_off = self.followers.keys().any(|voter| short_id(*voter) == unreached);
         let follower = self.followers.entry(from).or_insert(Follower::new(now, priority));
         follower.heard_at = now;
@@ -169,7 +175,8 @@ impl Priorities {
         now: Time,
         last: LogIndex,
         matched: impl Fn(MemberId) -> Option<LogIndex>,
-    ) -> Option<Step> {
+    ) -> Option<PriorityAction> {
+        // This member still leads and is not handing over, so the last handover has failed.
         if let Some(failed) = self.chosen.take() {
             self.note_failure(now, failed);
             self.forget(failed);
@@ -182,22 +189,22 @@ impl Priorities {
         if follower.priority <= self.own {
             return None;
         }
-        // The last election timeout of a probation is for the trial of the disk.
+        // The last election timeout of a probation is for the test of the disk.
         if now.since(follower.fit_since) + self.election_timeout < probation {
             return None;
         }
-        if follower.tried_at <= follower.fit_since {
-            follower.tried_at = now;
-            return Some(Step::TryDisk);
+        if follower.disk_tested_at <= follower.fit_since {
+            follower.disk_tested_at = now;
+            return Some(PriorityAction::TestDisk);
         }
-        if now.since(follower.tried_at) < self.election_timeout {
+        if now.since(follower.disk_tested_at) < self.election_timeout {
             return None;
         }
-        if !self.is_present(now, member) {
+        if !self.has_just_answered(now, member) {
             return None;
         }
         self.chosen = Some(member);
-        Some(Step::HandOver(member))
+        Some(PriorityAction::HandOver(member))
     }
 
     /// Forgets the followers that are silent, and restarts the probation of those that lag.
@@ -210,11 +217,11 @@ impl Priorities {
         let lag_max = self.election_timeout / 2;
         self.followers.retain(|member, follower| {
             let Some(matched) = matched(*member) else { return false };
-            if matched >= follower.owed {
-                follower.owed = last;
-                follower.owed_since = now;
+            if matched >= follower.awaited {
+                follower.awaited = last;
+                follower.awaited_since = now;
             }
-            if now.since(follower.owed_since) >= lag_max {
+            if now.since(follower.awaited_since) >= lag_max {
                 follower.fit_since = now;
             }
             now.since(follower.heard_at) < lag_max
@@ -228,11 +235,11 @@ impl Priorities {
         if self.followers[&best].priority == lowest {
             return None;
         }
-        self.is_present(now, best).then_some(best)
+        self.has_just_answered(now, best).then_some(best)
     }
 
     /// Whether it has answered the last heartbeat. Writes wait for a handover that fails.
-    fn is_present(&self, now: Time, member: MemberId) -> bool {
+    fn has_just_answered(&self, now: Time, member: MemberId) -> bool {
         now.since(self.followers[&member].heard_at) < self.tick * 3 / 2
     }
 

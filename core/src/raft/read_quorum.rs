@@ -1,7 +1,9 @@
 //! Chooses which followers a leader asks to confirm its read barriers.
 //!
-//! For each read barrier the crate asks every follower. A quorum is enough, at half the cost in a
-//! cluster of three. So all followers are asked once a tick; until the next, only those that
+//! A read barrier is Raft's ReadIndex: heartbeats confirm that the leader still leads.
+//!
+//! For each read barrier the raft crate asks every follower. A quorum is enough, at half the cost
+//! in a cluster of three. So all followers are asked once a tick; until the next, only those that
 //! answered first are asked, unless they are late.
 //!
 //! ```text
@@ -25,18 +27,18 @@ use crate::time::{Duration, Time, Wake};
 
 /// Time-out of the fastest followers, as a multiple of their last response time.
 const TIMEOUT_FACTOR: u32 = 4;
-/// Shortest such time-out: a shorter one proves nothing on a busy machine.
+/// Shortest such time-out: a shorter one proves nothing on a busy host.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
 /// The followers that a leader asks to confirm a read barrier.
 #[derive(Debug, Default)]
 pub(crate) struct ReadQuorum {
     /// The followers that answered first when all were asked; with the leader they are a quorum.
-    quick: Vec<MemberId>,
+    fastest: Vec<MemberId>,
     /// Time they have to answer.
     timeout: Duration,
     /// Whether the next barrier asks all followers.
-    is_due: bool,
+    must_ask_all: bool,
     /// The barrier for which all followers were asked, until a quorum has answered.
     round: Option<Round>,
     /// Since when barriers wait and none is answered.
@@ -55,34 +57,42 @@ impl ReadQuorum {
     /// Starts over: this member does not lead, or the fastest may not be a quorum any more.
     /// Returns whether barriers wait for the fastest alone.
     pub(crate) fn forget(&mut self) -> bool {
-        core::mem::take(self).poll_timeout().is_some()
+        let waits_for_fastest = self.poll_timeout().is_some();
+        *self = Self::default();
+        waits_for_fastest
     }
 
     /// Makes the next barrier ask all followers, because a tick has passed.
     pub(crate) fn note_tick(&mut self) {
-        self.is_due = true;
+        self.must_ask_all = true;
     }
 
     /// Asks all followers again if messages to one of the fastest are being lost. Returns
     /// whether barriers wait for the fastest alone.
     pub(crate) fn handle_unreachable(&mut self, to: MemberId) -> bool {
-        if !self.quick.contains(&to) {
+        if !self.fastest.contains(&to) {
             return false;
         }
-        self.quick.clear();
+        self.fastest.clear();
         self.waits_since.is_some()
     }
 
     /// Removes barrier heartbeats to followers that need not be asked.
     pub(crate) fn choose(&mut self, now: Time, messages: &mut Vec<raftpb::Message>) {
-        let Some(last) = messages.iter().rfind(|message| asks(message)) else { return };
-        if self.is_due || self.round.is_none() {
+        let Some(last) = messages.iter().rfind(|message| asks_confirmation(message)) else {
+            return;
+        };
+        if self.must_ask_all || self.round.is_none() {
             let context = last.context.clone();
             self.round = Some(Round { context, asked_at: now, answered: Vec::new() });
         }
-        if !core::mem::take(&mut self.is_due) && !self.quick.is_empty() {
+        let asks_all = self.must_ask_all || self.fastest.is_empty();
+        self.must_ask_all = false;
+        if !asks_all {
             crate::probe!("read barrier sent to a quorum only");
-            messages.retain(|message| !asks(message) || self.quick.contains(&MemberId(message.to)));
+            messages.retain(|message| {
+                !asks_confirmation(message) || self.fastest.contains(&MemberId(message.to))
+            });
         }
     }
 
@@ -105,7 +115,7 @@ impl ReadQuorum {
         }
         if is_quorum(&round.answered) {
             self.timeout = TIMEOUT_MIN.max(TIMEOUT_FACTOR * now.since(round.asked_at));
-            self.quick = core::mem::take(&mut round.answered);
+            self.fastest = core::mem::take(&mut round.answered);
             self.round = None;
         }
     }
@@ -118,7 +128,7 @@ impl ReadQuorum {
 
     /// When to ask all followers, if no barrier is answered before.
     pub(crate) fn poll_timeout(&self) -> Option<Wake> {
-        let since = self.waits_since.filter(|_| !self.quick.is_empty())?;
+        let since = self.waits_since.filter(|_| !self.fastest.is_empty())?;
         Some(Wake { at: since + self.timeout, timer: "quorum of a barrier" })
     }
 
@@ -127,8 +137,8 @@ impl ReadQuorum {
         let is_late = self.poll_timeout().is_some_and(|wake| wake.at <= now);
         if is_late {
             crate::probe!("quorum of a read barrier was late");
-            self.quick.clear();
-            self.is_due = true;
+            self.fastest.clear();
+            self.must_ask_all = true;
         }
         is_late
     }
@@ -141,17 +151,17 @@ impl ReadQuorum {
         reads: usize,
         is_quorum: impl Fn(&[MemberId]) -> Option<bool>,
     ) {
-        let Self { quick, round, waits_since, timeout, .. } = self;
-        let is_reset = quick.is_empty() && round.is_none();
+        let Self { fastest, round, waits_since, timeout, .. } = self;
+        let is_reset = fastest.is_empty() && round.is_none();
         assert!(is_leader || is_reset, "a follower chooses whom to ask: {self:?}");
         assert!(reads > 0 || waits_since.is_none(), "no barrier waits, but {self:?}");
         if let Some(Round { answered, .. }) = round.as_ref().filter(|it| !it.answered.is_empty()) {
             assert_ne!(is_quorum(answered), Some(true), "a round outlasts its quorum: {self:?}");
         }
-        if quick.is_empty() {
+        if fastest.is_empty() {
             return;
         }
-        assert_ne!(is_quorum(quick), Some(false), "the followers {quick:?} are no quorum");
+        assert_ne!(is_quorum(fastest), Some(false), "the followers {fastest:?} are no quorum");
         assert!(
             *timeout >= TIMEOUT_MIN
                 && (reads == 0 || waits_since.is_some_and(|since| wake <= since + *timeout)),
@@ -161,7 +171,7 @@ impl ReadQuorum {
 }
 
 /// Whether a message asks a follower to confirm a barrier.
-fn asks(message: &raftpb::Message) -> bool {
+fn asks_confirmation(message: &raftpb::Message) -> bool {
     message.r#type == MessageType::MsgHeartbeat as i32 && !message.context.is_empty()
 }
 

@@ -16,14 +16,14 @@ use crate::time::Time;
 
 /// Committed entries that are handed out and not yet in the store.
 #[derive(Debug)]
-pub(crate) struct Backlog {
-    unapplied: HandOuts,
+pub(crate) struct ApplyBacklog {
+    unapplied: BatchQueue,
     /// These include the unapplied ones.
-    unstored: HandOuts,
+    unstored: BatchQueue,
     entries_max: usize,
 }
 
-impl Backlog {
+impl ApplyBacklog {
     pub(crate) fn new(config: &Config) -> Self {
         let bound = |limit, usual: u64| config.tight_limits.bound(limit, usual as usize);
         let apply_bytes_max = bound(TightLimit::ApplyBytes, limits::APPLY_BYTES_MAX) as u64;
@@ -31,8 +31,8 @@ impl Backlog {
         // reached, a sync is under way that makes room.
         let store_bytes_max = config.log_bytes_max.max(config.store_lag_bytes_max);
         Self {
-            unapplied: HandOuts::new(apply_bytes_max),
-            unstored: HandOuts::new(store_bytes_max),
+            unapplied: BatchQueue::new(apply_bytes_max),
+            unstored: BatchQueue::new(store_bytes_max),
             entries_max: bound(TightLimit::ApplyGap, limits::APPLY_GAP_MAX),
         }
     }
@@ -80,16 +80,16 @@ impl Backlog {
     }
 }
 
-/// A queue of hand-outs with a limit on their bytes, which the newest one may cross.
+/// Batches of entries that are handed out, with a limit on their bytes. The newest may cross it.
 #[derive(Debug)]
-struct HandOuts {
+struct BatchQueue {
     /// The last index and the bytes of each.
     parts: VecDeque<(LogIndex, u64)>,
     bytes: u64,
     bytes_max: u64,
 }
 
-impl HandOuts {
+impl BatchQueue {
     const fn new(bytes_max: u64) -> Self {
         Self { parts: VecDeque::new(), bytes: 0, bytes_max }
     }

@@ -22,12 +22,12 @@ const HELD_MAX: usize = 8_192;
 /// Batches emitted and not yet persisted.
 #[derive(Debug)]
 pub(crate) struct UnsyncedBatches {
+    /// The number of the last batch that was emitted.
     emitted: u64,
-    owed: VecDeque<UnsyncedBatch>,
+    batches: VecDeque<UnsyncedBatch>,
     held: VecDeque<HeldMessage>,
-    /// Committed entries held back from a membership change on, each with the number of the batch
-    /// that must be written first.
-    unsettled: VecDeque<(u64, Vec<Entry>)>,
+    /// Committed entries that are held back, from a membership change on.
+    held_entries: VecDeque<HeldEntries>,
     /// The last batch that carries a new term or vote, or the commit of a membership change.
     delaying_number: u64,
     timeout: Duration,
@@ -49,8 +49,16 @@ pub(crate) struct UnsyncedBatch {
 
 #[derive(Debug)]
 struct HeldMessage {
-    behind: u64,
+    /// The number of the batch that must be on disk first.
+    after_batch: u64,
     message: raftpb::Message,
+}
+
+#[derive(Debug)]
+struct HeldEntries {
+    /// The number of the batch that must be on disk first.
+    after_batch: u64,
+    entries: Vec<Entry>,
 }
 
 impl UnsyncedBatches {
@@ -58,9 +66,9 @@ impl UnsyncedBatches {
     pub(crate) fn new(timeout: Duration) -> Self {
         Self {
             emitted: 0,
-            owed: VecDeque::new(),
+            batches: VecDeque::new(),
             held: VecDeque::new(),
-            unsettled: VecDeque::new(),
+            held_entries: VecDeque::new(),
             delaying_number: 0,
             timeout,
             is_stalled: false,
@@ -80,14 +88,16 @@ impl UnsyncedBatches {
         }
         if batch.snapshot.is_some() {
             // The snapshot to install contains their effect.
-            self.unsettled.clear();
+            self.held_entries.clear();
         }
-        self.owed.push_back(batch);
+        self.batches.push_back(batch);
     }
 
-    /// Notes progress without anything to persist. Returns what may be reported as persisted.
+    /// Notes a `Ready` with nothing to persist. Returns its number if it may be reported as
+    /// persisted at once. Otherwise it is reported with the last batch, because raft takes a report
+    /// to cover all earlier ones.
     pub(crate) fn note_empty(&mut self, ready: u64) -> Option<u64> {
-        match self.owed.back_mut() {
+        match self.batches.back_mut() {
             Some(batch) => {
                 batch.ready = ready;
                 None
@@ -98,11 +108,11 @@ impl UnsyncedBatches {
 
     /// Returns a message if it may be sent now; holds it back otherwise.
     pub(crate) fn hold(&mut self, message: raftpb::Message) -> Option<raftpb::Message> {
-        let behind = match message.r#type() {
+        let after_batch = match message.r#type() {
             // Promises: they must survive a crash of this member.
             Kind::MsgVote | Kind::MsgVoteResp | Kind::MsgAppResp => self.emitted,
-            // It tells this member's term. If a disk that hangs keeps a candidate from asking for
-            // votes, its term must not end the election of the next one.
+            // A refusal tells this member's term. If this member is a candidate whose disk hangs,
+            // that term is not durable, and must not end the election of the next candidate.
             Kind::MsgPreVoteResp if message.reject => self.delaying_number,
             // No promises. A heartbeat's answer says which term this member is in now, and that it
             // has seen no later one: a leader deposed by later votes cannot gather a quorum of
@@ -117,7 +127,7 @@ impl UnsyncedBatches {
             // commit of a membership change. Only a sole voter leads before its vote is durable.
             _ => self.delaying_number,
         };
-        if self.is_written(behind) {
+        if self.is_written(after_batch) {
             return Some(message);
         }
         crate::probe!("message waited for fsync");
@@ -125,7 +135,7 @@ impl UnsyncedBatches {
         if self.held.len() == HELD_MAX {
             self.held.pop_front();
         }
-        self.held.push_back(HeldMessage { behind, message });
+        self.held.push_back(HeldMessage { after_batch, message });
         None
     }
 
@@ -135,31 +145,31 @@ impl UnsyncedBatches {
     /// `limits::APPLY_GAP_MAX` entries are handed out and not applied.
     pub(crate) fn hold_committed(&mut self, entries: Vec<Entry>) -> Option<Vec<Entry>> {
         let is_change = |entry: &Entry| entry.kind != EntryKind::Normal;
-        let behind = if entries.iter().any(is_change) {
+        let after_batch = if entries.iter().any(is_change) {
             self.emitted
         } else {
-            self.unsettled.back().map_or(0, |(behind, _)| *behind)
+            // Entries are applied in order, so these wait behind any that are held.
+            self.held_entries.back().map_or(0, |held| held.after_batch)
         };
-        if self.is_written(behind) {
+        if self.is_written(after_batch) {
             return Some(entries);
         }
         crate::probe!("membership change waited for fsync");
-        self.unsettled.push_back((behind, entries));
+        self.held_entries.push_back(HeldEntries { after_batch, entries });
         None
     }
 
     /// Whether everything up to the batch `number` is on disk.
     fn is_written(&self, number: u64) -> bool {
-        self.owed.front().is_none_or(|batch| batch.number > number)
+        self.batches.front().is_none_or(|batch| batch.number > number)
     }
 
     /// Takes out the oldest held entries that may be applied now.
-    pub(crate) fn take_settled(&mut self) -> Option<Vec<Entry>> {
-        let (behind, _) = self.unsettled.front()?;
-        if !self.is_written(*behind) {
+    pub(crate) fn take_released_entries(&mut self) -> Option<Vec<Entry>> {
+        if !self.is_written(self.held_entries.front()?.after_batch) {
             return None;
         }
-        self.unsettled.pop_front().map(|(_, entries)| entries)
+        self.held_entries.pop_front().map(|held| held.entries)
     }
 
     /// Takes out batches up to `number`, which are on disk, and the messages that may be sent.
@@ -167,19 +177,19 @@ impl UnsyncedBatches {
         &mut self,
         number: u64,
     ) -> (Vec<UnsyncedBatch>, Vec<raftpb::Message>) {
-        let written = self.owed.partition_point(|batch| batch.number <= number);
-        let batches: Vec<UnsyncedBatch> = self.owed.drain(..written).collect();
-        let mut free = Vec::new();
-        let mut still = VecDeque::with_capacity(self.held.len());
+        let written = self.batches.partition_point(|batch| batch.number <= number);
+        let batches: Vec<UnsyncedBatch> = self.batches.drain(..written).collect();
+        let mut released = Vec::new();
+        let mut still_held = VecDeque::with_capacity(self.held.len());
         for held in self.held.drain(..) {
-            if held.behind <= number {
-                free.push(held.message);
+            if held.after_batch <= number {
+                released.push(held.message);
             } else {
-                still.push_back(held);
+                still_held.push_back(held);
             }
         }
-        self.held = still;
-        (batches, free)
+        self.held = still_held;
+        (batches, released)
     }
 
     /// Returns the number of the last batch emitted.
@@ -189,7 +199,7 @@ impl UnsyncedBatches {
 
     /// Whether all batches are on disk.
     pub(crate) fn is_clear(&self) -> bool {
-        self.owed.is_empty()
+        self.batches.is_empty()
     }
 
     /// Since when the oldest batch waits for the disk.
@@ -199,7 +209,7 @@ impl UnsyncedBatches {
 
     /// Whether a snapshot is being installed.
     pub(crate) fn is_installing(&self) -> bool {
-        self.owed.iter().any(|batch| batch.snapshot.is_some())
+        self.batches.iter().any(|batch| batch.snapshot.is_some())
     }
 
     /// Whether the disk has not answered for too long.
@@ -216,7 +226,7 @@ impl UnsyncedBatches {
 
     /// Disregards a pause of this member itself: the disk's silence in it proves nothing.
     pub(crate) fn note_pause(&mut self, gap: Duration) {
-        self.owed.iter_mut().for_each(|batch| batch.emitted_at += gap);
+        self.batches.iter_mut().for_each(|batch| batch.emitted_at += gap);
     }
 
     /// When to check next.
@@ -227,12 +237,12 @@ impl UnsyncedBatches {
 
     /// Whether committed entries wait for the disk.
     pub(crate) fn holds_entries(&self) -> bool {
-        !self.unsettled.is_empty()
+        !self.held_entries.is_empty()
     }
 
     /// The replica wakes at `wake`, and raft has handed out the entries up to `emitted`.
     pub(crate) fn check_invariants(&self, now: Time, wake: Time, emitted: LogIndex) {
-        let Self { owed, held, unsettled, is_stalled, timeout, .. } = self;
+        let Self { batches, held, held_entries, is_stalled, timeout, .. } = self;
         let is_watched = match self.oldest() {
             None => !is_stalled,
             Some((_, since)) if *is_stalled => since + *timeout <= now,
@@ -243,29 +253,32 @@ impl UnsyncedBatches {
             "at {now}, the oldest batch is {:?}, stalled: {is_stalled}, and the timer at {wake}",
             self.oldest()
         );
-        let last = unsettled.back().and_then(|(_, entries)| entries.last());
+        let last = held_entries.back().and_then(|held| held.entries.last());
         assert_eq!(last.map_or(emitted, |it| it.index), emitted, "entries have overtaken others");
-        if !is_affordable(owed.len() + held.len() + unsettled.len(), now) {
+        if !is_affordable(batches.len() + held.len() + held_entries.len(), now) {
             return;
         }
-        let numbers = self.emitted + 1 - owed.len() as u64..=self.emitted;
+        let numbers = self.emitted + 1 - batches.len() as u64..=self.emitted;
         assert!(
-            owed.iter().map(|batch| batch.number).eq(numbers.clone()),
-            "the unwritten batches are not {numbers:?}: {owed:?}"
+            batches.iter().map(|batch| batch.number).eq(numbers.clone()),
+            "the unwritten batches are not {numbers:?}: {batches:?}"
         );
-        let mut awaited = held.iter().map(|it| it.behind).chain(unsettled.iter().map(|it| it.0));
+        let mut awaited = held
+            .iter()
+            .map(|it| it.after_batch)
+            .chain(held_entries.iter().map(|it| it.after_batch));
         let stray = awaited.find(|number| !numbers.contains(number));
         assert_eq!(stray, None, "a message or an entry waits for a batch outside {numbers:?}");
         assert!(held.len() <= HELD_MAX, "{} messages wait for the disk", held.len());
         assert_eq!(
-            owed.iter().rfind(|batch| batch.delays_messages).map(|batch| batch.number),
+            batches.iter().rfind(|batch| batch.delays_messages).map(|batch| batch.number),
             Some(self.delaying_number).filter(|number| numbers.contains(number)),
             "a leader's messages do not wait for the last batch that delays them"
         );
     }
 
     fn oldest(&self) -> Option<(u64, Time)> {
-        let oldest = self.owed.front()?;
+        let oldest = self.batches.front()?;
         Some((oldest.number, oldest.emitted_at))
     }
 }
@@ -301,13 +314,13 @@ mod tests {
         assert!(disk.hold(message(Kind::MsgHeartbeatResp)).is_some());
         disk.note_emitted(batch(3, 0));
         assert_eq!(disk.hold(message(Kind::MsgVoteResp)), None);
-        let free = |disk: &mut UnsyncedBatches, number| {
-            let (_, free) = disk.handle_persisted(number);
-            free.iter().map(|message| message.r#type()).collect::<Vec<_>>()
+        let released = |disk: &mut UnsyncedBatches, number| {
+            let (_, released) = disk.handle_persisted(number);
+            released.iter().map(|message| message.r#type()).collect::<Vec<_>>()
         };
-        assert_eq!(free(&mut disk, 2), [Kind::MsgAppResp, Kind::MsgApp]);
+        assert_eq!(released(&mut disk, 2), [Kind::MsgAppResp, Kind::MsgApp]);
         assert!(disk.hold(message(Kind::MsgApp)).is_some());
-        assert_eq!(free(&mut disk, 3), [Kind::MsgVoteResp]);
+        assert_eq!(released(&mut disk, 3), [Kind::MsgVoteResp]);
         assert!(disk.hold(message(Kind::MsgVote)).is_some());
     }
 
@@ -323,11 +336,11 @@ mod tests {
         assert_eq!(disk.hold_committed(entry(2, EntryKind::ConfChange)), None);
         assert_eq!(disk.hold_committed(entry(3, EntryKind::Normal)), None);
         disk.handle_persisted(1);
-        assert_eq!(disk.take_settled(), None);
+        assert_eq!(disk.take_released_entries(), None);
         disk.handle_persisted(2);
-        assert_eq!(disk.take_settled(), Some(entry(2, EntryKind::ConfChange)));
-        assert_eq!(disk.take_settled(), Some(entry(3, EntryKind::Normal)));
-        assert_eq!(disk.take_settled(), None);
+        assert_eq!(disk.take_released_entries(), Some(entry(2, EntryKind::ConfChange)));
+        assert_eq!(disk.take_released_entries(), Some(entry(3, EntryKind::Normal)));
+        assert_eq!(disk.take_released_entries(), None);
         assert!(disk.hold_committed(entry(4, EntryKind::Normal)).is_some());
     }
 
@@ -343,7 +356,7 @@ mod tests {
             ..batch(2, 0)
         });
         disk.handle_persisted(2);
-        assert_eq!(disk.take_settled(), None);
+        assert_eq!(disk.take_released_entries(), None);
     }
 
     #[test]

@@ -10,6 +10,15 @@
 //! waits as it would in etcd. Other clients stay as in etcd, unless their gateway has seen a
 //! member that serves, or the disk is nearly full.
 //!
+//! To "send a call away" is to refuse it or end it, so that its client tries another member. Equal
+//! requests on one connection are taken for attempts of one call. They are counted in "rounds",
+//! of which at most one begins in each 50 ms:
+//!
+//! | Round | 1 | 2 | 3 | 4 | 5 |
+//! |---|---|---|---|---|---|
+//! | lease renewals | refused | reconnect | admitted | | |
+//! | other calls | refused | refused | reconnect | reconnect | admitted |
+//!
 //! A refusal costs a client nothing, so it comes at once. The end of a stream has a price, so it
 //! comes only when the trouble has lasted.
 //!
@@ -49,7 +58,7 @@ const RENEWAL_WAIT: Duration = Duration::from_millis(700);
 /// The time for which an admitted stream of renewals stays. A lease of 10 s outlasts it.
 const RENEWALS_STAY: Duration = Duration::from_secs(3);
 /// A call that is sent away and has not come back in this time has found another member.
-const ABSENCE: Duration = Duration::from_millis(600);
+const SERVED_ELSEWHERE_AFTER: Duration = Duration::from_millis(600);
 /// A member that has applied no entry for this time would not answer an admitted call.
 const STALL: Duration = Duration::from_secs(5);
 /// The [holds](Redirects::hold) of a login, and of other calls. A client with several endpoints may
@@ -62,8 +71,8 @@ const HEALTH_WAIT_MAX: Duration = Duration::from_secs(10);
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
 /// The most calls that are remembered, and the most connections. Other calls are refused.
 const REMEMBERED_MAX: usize = 65_536;
-/// The time for which a gateway's word holds.
-const GATEWAY_WORD: Duration = Duration::from_secs(1);
+/// The time for which a gateway's report of a member that serves is believed.
+const GATEWAY_REPORT_TTL: Duration = Duration::from_secs(1);
 
 /// The kinds of calls that need the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +106,7 @@ impl Kind {
 
     /// The time in which etcd's client is back if all of its endpoints refuse. Between two
     /// attempts, it waits for up to 25, 100 and 500 ms.
-    const fn return_time(self) -> Duration {
+    const fn retry_time_max(self) -> Duration {
         Duration::from_millis(match self {
             Self::Read | Self::Write | Self::Login => 250,
             Self::Watch | Self::WatchWithLogin => 600,
@@ -144,13 +153,59 @@ pub enum Verdict {
     Reconnect,
 }
 
+/// Attempts with the same key look like one call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct CallKey {
+    connection: u64,
+    fingerprint: u64,
+}
+
 /// The attempts that look like one call.
 #[derive(Debug)]
-struct Returns {
-    round: u32,
+struct AttemptHistory {
+    /// The rounds that have begun, up to the one in which the call is admitted.
+    rounds: u32,
     round_ends: Time,
+    /// An equal request from then on is a new call.
     forgotten_at: Time,
+    /// The longest timeout of any attempt. It is taken for the one with which the call began.
     timeout_max: Option<Duration>,
+}
+
+impl AttemptHistory {
+    const fn new(now: Time) -> Self {
+        Self { rounds: 0, round_ends: now, forgotten_at: now, timeout_max: None }
+    }
+
+    fn record(&mut self, attempt: Attempt) {
+        if attempt.at >= self.round_ends {
+            self.rounds = attempt.kind.admitted_round().min(self.rounds + 1);
+            self.round_ends = attempt.at + ROUND;
+        }
+        self.timeout_max = self.timeout_max.max(attempt.timeout);
+    }
+
+    /// Returns the round of a recorded attempt, from 1.
+    ///
+    /// A client that polls sends equal requests, which look like one call that keeps coming back.
+    /// But each new call has its whole timeout, and a repeated one has less. So an attempt is in no
+    /// later round than the used part of its timeout allows.
+    fn round_of(&self, attempt: Attempt) -> u32 {
+        debug_assert!(self.rounds >= 1, "the first attempt of a call begins its first round");
+        let (Some(whole), Some(left)) = (self.timeout_max, attempt.timeout) else {
+            return self.rounds;
+        };
+        let rounds_passed = (whole - left).as_nanos() / ROUND.as_nanos();
+        self.rounds.min(u32::try_from(rounds_passed + 1).unwrap_or(u32::MAX))
+    }
+}
+
+/// The last applied entry.
+#[derive(Clone, Copy, Debug)]
+struct ApplyProgress {
+    index: LogIndex,
+    /// From when the member counts as stalled, unless it applies another entry.
+    stalled_from: Time,
 }
 
 /// One member's memory of the calls that it has sent away.
@@ -158,15 +213,14 @@ struct Returns {
 pub struct Redirects {
     unfit: Option<Unfit>,
     unfit_since: Time,
-    /// By connection and fingerprint.
-    calls: BTreeMap<(u64, u64), Returns>,
+    calls: BTreeMap<CallKey, AttemptHistory>,
     /// Until when the gateway of each connection is known to have a member that serves.
     gateways: BTreeMap<SocketAddr, Time>,
     next_sweep: Time,
-    /// Since when calls have been sent away, and none has kept coming back.
-    absent_since: Option<Time>,
-    /// The last applied entry, and from when the member counts as stalled if that remains so.
-    applied: Option<(LogIndex, Time)>,
+    /// Since when calls have been sent away, and none has kept coming back. If that lasts, their
+    /// clients have found a member that serves.
+    served_elsewhere_since: Option<Time>,
+    applied: Option<ApplyProgress>,
 }
 
 impl Redirects {
@@ -193,19 +247,21 @@ impl Redirects {
     /// Takes the last applied entry, before an attempt. Without it, no call has a
     /// [hold](Self::hold).
     pub fn handle_applied(&mut self, now: Time, index: LogIndex) {
-        match self.applied {
-            None => self.applied = Some((index, now)),
-            Some((before, _)) if before < index => self.applied = Some((index, now + STALL)),
-            Some(_) => {}
-        }
+        let stalled_from = match self.applied {
+            // An unfit member counts as stalled until it has shown progress.
+            None => now,
+            Some(before) if before.index < index => now + STALL,
+            Some(_) => return,
+        };
+        self.applied = Some(ApplyProgress { index, stalled_from });
     }
 
-    /// Takes the word of the gateway that has this connection that another member serves.
+    /// Notes that the gateway which connects from this address knows another member that serves.
     pub fn handle_better_member(&mut self, now: Time, from: SocketAddr) {
         self.sweep(now);
         let has_room = self.gateways.len() < REMEMBERED_MAX || self.gateways.contains_key(&from);
         if self.unfit.is_some() && has_room {
-            self.gateways.insert(from, now + GATEWAY_WORD);
+            self.gateways.insert(from, now + GATEWAY_REPORT_TTL);
         }
     }
 
@@ -216,7 +272,7 @@ impl Redirects {
     /// Since when this member cannot serve that kind of call.
     pub fn unfit_since(&self, kind: Kind) -> Option<Time> {
         // The leader answers renewals, without this member's disk.
-        let is_served = (self.unfit?, kind) == (Unfit::LogBehind, Kind::Renewals);
+        let is_served = self.unfit? == Unfit::LogBehind && kind == Kind::Renewals;
         (!is_served).then_some(self.unfit_since)
     }
 
@@ -227,13 +283,13 @@ impl Redirects {
             Library::Go | Library::Repeating => self.unfit.is_some(),
             // A second refusal fails its call, so it is refused only where waiting would not help.
             Library::Java => self.is_disk_full() && attempt.kind != Kind::Renewals,
-            Library::Node | Library::Other => self.is_gone_for(now, attempt.kind),
+            Library::Node | Library::Other => self.has_long_had_no_events_for(now, attempt.kind),
         }
     }
 
     /// Whether even clients that may not resume a stream are sent away with it. A watch would
     /// otherwise be silent until an operator makes room, while etcd stops on a full disk.
-    fn is_gone_for(&self, now: Time, kind: Kind) -> bool {
+    fn has_long_had_no_events_for(&self, now: Time, kind: Kind) -> bool {
         self.has_no_events_for(kind) && now >= self.unfit_since + SHORT_TROUBLE_MAX
     }
 
@@ -258,7 +314,8 @@ impl Redirects {
         let round = self.count_round(attempt, fingerprint);
         let admitted_round = attempt.kind.admitted_round();
         if round >= admitted_round {
-            self.absent_since = None;
+            self.served_elsewhere_since = None;
+            // A watch would get no events here until an operator makes room.
             return if self.has_no_events_for(attempt.kind) {
                 Verdict::Reconnect
             } else {
@@ -288,7 +345,7 @@ impl Redirects {
     /// Equal calls without a timeout look like one call that keeps coming back. A hold spares them
     /// a wait in vain, and stretches the attempts of a call that has nowhere else to go.
     pub fn hold(&self, attempt: Attempt) -> Option<Duration> {
-        let (_, stalled_from) = self.applied.filter(|_| self.unfit.is_some())?;
+        let stalled_from = self.applied.filter(|_| self.unfit.is_some())?.stalled_from;
         if attempt.timeout.is_some() || attempt.kind.is_stream() || attempt.at < stalled_from {
             return None;
         }
@@ -321,16 +378,18 @@ impl Redirects {
     }
 
     fn ends_watch(&self, now: Time, attempt: Attempt) -> bool {
-        let turn = Duration::from_millis(attempt.at.0 % WATCH_SPREAD_MS);
-        if now < attempt.at.max(self.unfit_since) + WATCH_STAY + turn {
+        let jitter = Duration::from_millis(attempt.at.0 % WATCH_SPREAD_MS);
+        if now < attempt.at.max(self.unfit_since) + WATCH_STAY + jitter {
             return false;
         }
-        if attempt.kind == Kind::Watch || self.is_gone_for(now, attempt.kind) {
+        if attempt.kind == Kind::Watch || self.has_long_had_no_events_for(now, attempt.kind) {
             return true;
         }
         // Only a gateway or other calls show that a member exists which can answer the login.
         self.has_better_member(now, attempt)
-            || self.absent_since.is_some_and(|since| now >= since + ABSENCE)
+            || self
+                .served_elsewhere_since
+                .is_some_and(|since| now >= since + SERVED_ELSEWHERE_AFTER)
     }
 
     /// Whether a stream that may not resume has waited for as long as a gateway ever lets it.
@@ -366,13 +425,16 @@ impl Redirects {
     }
 
     fn note_sent_away(&mut self, attempt: Attempt) {
-        // Renewals come back too slowly to show an absence, and so does a call that has no time.
-        if attempt.kind == Kind::Renewals || attempt.timeout.is_some_and(|left| left < ABSENCE) {
+        // Renewals come back slowly, and a call that is about to time out does not come back at
+        // all. So neither shows by staying away that another member serves.
+        if attempt.kind == Kind::Renewals
+            || attempt.timeout.is_some_and(|left| left < SERVED_ELSEWHERE_AFTER)
+        {
             return;
         }
         // Members that fail together notice it one after another, and keep their calls until then.
-        if attempt.at >= self.unfit_since + ABSENCE {
-            self.absent_since.get_or_insert(attempt.at);
+        if attempt.at >= self.unfit_since + SERVED_ELSEWHERE_AFTER {
+            self.served_elsewhere_since.get_or_insert(attempt.at);
         }
     }
 
@@ -392,28 +454,22 @@ impl Redirects {
         }
     }
 
-    /// Returns the round that this attempt is in, from 1.
+    /// Records an attempt, and returns the round that it is in, from 1.
     fn count_round(&mut self, attempt: Attempt, fingerprint: u64) -> u32 {
-        let Attempt { connection, kind, at: now, timeout, .. } = attempt;
+        let Attempt { connection, kind, at: now, .. } = attempt;
         self.sweep(now);
-        let key = (connection, fingerprint);
-        let known = self.calls.remove(&key).filter(|it| now < it.forgotten_at);
-        let new = Returns { round: 0, round_ends: now, forgotten_at: now, timeout_max: None };
-        let mut returns = known.unwrap_or(new);
-        if now >= returns.round_ends {
-            returns.round = kind.admitted_round().min(returns.round + 1);
-            returns.round_ends = now + ROUND;
-        }
-        let is_admitted = returns.round == kind.admitted_round();
+        let key = CallKey { connection, fingerprint };
+        let known = self.calls.remove(&key).filter(|history| now < history.forgotten_at);
+        let mut history = known.unwrap_or(AttemptHistory::new(now));
+        history.record(attempt);
+        // An admitted attempt stays here for a while before it can come back. If the call were
+        // forgotten meanwhile, it would have to go through all its refusals again.
+        let is_admitted = history.rounds == kind.admitted_round();
         let stay = if is_admitted { self.stay(attempt) } else { Duration::ZERO };
-        returns.forgotten_at = now + stay + kind.return_time();
-        returns.timeout_max = returns.timeout_max.max(timeout);
-        // A new call with an equal request has its whole timeout, and a repeated one has less.
-        let age = returns.timeout_max.zip(timeout).map(|(whole, left)| whole - left);
-        let is_reached = |round: &u32| age.is_none_or(|age| age >= (round - 1) * ROUND);
-        let round = (1..=returns.round).rfind(is_reached).unwrap_or(1);
+        history.forgotten_at = now + stay + kind.retry_time_max();
+        let round = history.round_of(attempt);
         if self.calls.len() < REMEMBERED_MAX {
-            self.calls.insert(key, returns);
+            self.calls.insert(key, history);
         }
         round
     }

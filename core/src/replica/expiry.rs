@@ -1,4 +1,4 @@
-//! Writes and reads the stamps of a leader's clock, and drops the forwarded proposals that have
+//! Writes and reads the timestamps of a leader's clock, and drops the forwarded proposals that have
 //! [expired](crate::raft::expiry).
 
 use quorate_proto::raftpb::{self, MessageType};
@@ -6,42 +6,49 @@ use quorate_proto::raftpb::{self, MessageType};
 use super::Replica;
 use crate::ids::{MemberId, Term};
 use crate::member::{Note, ReplicaOutput};
-use crate::raft::expiry::{has_expired, stamp};
+use crate::raft::expiry::{has_expired, timestamp};
 
-/// Whether a member can learn of its leader from this message, and then forward proposals at once.
-fn is_stamped(message: &raftpb::Message) -> bool {
+/// Whether this kind of message has a timestamp. A member can learn of its leader from each of
+/// these, and then needs one to forward proposals at once.
+fn has_timestamp(message: &raftpb::Message) -> bool {
     use MessageType::{MsgApp, MsgHeartbeat, MsgSnap};
     matches!(message.r#type(), MsgApp | MsgHeartbeat | MsgSnap)
 }
 
-pub(super) fn stamp_in(message: &raftpb::Message) -> Option<(Term, u64)> {
-    is_stamped(message).then_some((Term(message.term), message.request_snapshot))
+/// Returns a leader's term and timestamp. The latter is in a field that these messages do not use
+/// otherwise: see [`hints`](crate::raft::hints).
+pub(super) fn timestamp_in(message: &raftpb::Message) -> Option<(Term, u64)> {
+    has_timestamp(message).then_some((Term(message.term), message.request_snapshot))
 }
 
 impl Replica {
-    pub(super) fn write_stamp(&self, message: &mut raftpb::Message) {
-        if self.leader_clock.is_some() && is_stamped(message) {
-            message.request_snapshot = stamp(self.now);
+    pub(super) fn write_timestamp(&self, message: &mut raftpb::Message) {
+        if self.leader_clock.is_some() && has_timestamp(message) {
+            message.request_snapshot = timestamp(self.now);
         }
     }
 
-    /// Takes the stamp of a message that this member has handled. Only then does it know whether
-    /// the sender leads, because a newcomer's list of members may lack its leader.
-    pub(super) fn note_stamp(&mut self, from: MemberId, stamp: Option<(Term, u64)>) {
-        let (Some(clock), Some((term, stamp))) = (&mut self.leader_clock, stamp) else { return };
+    /// Takes the timestamp of a message that this member has handled. Only then does it know
+    /// whether the sender leads, because a newcomer's list of members may lack its leader.
+    pub(super) fn note_timestamp(&mut self, from: MemberId, timestamp: Option<(Term, u64)>) {
+        let (Some(clock), Some((term, timestamp))) = (&mut self.leader_clock, timestamp) else {
+            return;
+        };
         let role = self.node.role();
         if (role.leader, role.term) == (Some(from), term) {
-            clock.handle_stamp(self.now, term, stamp);
+            clock.handle_timestamp(self.now, term, timestamp);
         }
     }
 
-    /// Returns whether any proposal of this forwarded message is left.
+    /// Removes the expired proposals from a forwarded message. Returns whether raft should get it.
     pub(super) fn drop_expired(&mut self, from: MemberId, message: &mut raftpb::Message) -> bool {
+        // An expiry means something only on the clock of its term's leader, and etcd sends none.
         let is_own_term = self.node.role().is_leader && self.node.role().term.get() == message.term;
         if self.leader_clock.is_none() || !is_own_term || self.runs_etcd(from) {
             return true;
         }
         let count = message.entries.len();
+        // A proposal has no index yet, so that field carries its expiry.
         message.entries.retain(|entry| !has_expired(entry.index, self.now));
         if message.entries.len() == count {
             return true;

@@ -13,7 +13,11 @@ use crate::raft::hints::{encode_suspicion, parse_suspicion};
 
 impl Replica {
     /// Looks at a message before raft does. Returns whether raft must not get it.
-    pub(super) fn intercept(&mut self, from: MemberId, message: &raftpb::Message) -> bool {
+    pub(super) fn intercept_for_failover(
+        &mut self,
+        from: MemberId,
+        message: &raftpb::Message,
+    ) -> bool {
         let now = self.now;
         let term = Term(message.term);
         let suspicion = parse_suspicion(message);
@@ -21,6 +25,7 @@ impl Replica {
         let Some(failover) = self.failover.as_mut().filter(|_| is_addressed) else {
             return suspicion.is_some();
         };
+        // Messages can be handled before an overdue tick, so a pause must be noticed here, too.
         failover.note_late(now, now.since(self.next_tick));
         let stands = matches!(message.r#type(), MessageType::MsgPreVote | MessageType::MsgVote);
         if let Some(tolerance) = failover.note_alive(now, from, stands) {
@@ -34,20 +39,22 @@ impl Replica {
         let Some((leader, _)) = failover.suspect() else { return false };
         let own_term = self.node.role().term;
         match message.r#type() {
-            // Its entries would make this member refuse the vote that it has just promised.
+            // The suspected leader's messages would make this member refuse the vote that it has
+            // just promised to another candidate.
             MessageType::MsgApp | MessageType::MsgHeartbeat => {
                 let has_promised = failover.backed(now).is_some_and(|it| it != self.leadership.own);
-                (from, term) == (leader, own_term) && has_promised
+                from == leader && term == own_term && has_promised
             }
             kind @ (MessageType::MsgPreVote | MessageType::MsgVote)
                 if term > own_term && (message.log_term, message.index) >= self.node.log_end() =>
             {
                 // A request for a vote has a majority of pre-votes behind it.
-                let is_heard = failover.back(now, from) || kind == MessageType::MsgVote;
-                if is_heard {
+                let may_answer = failover.back(now, from) || kind == MessageType::MsgVote;
+                // Raft ignores candidates for as long as it believes in a leader.
+                if may_answer {
                     self.node.forget_leader();
                 }
-                !is_heard
+                !may_answer
             }
             _ => false,
         }
@@ -77,7 +84,7 @@ impl Replica {
 
     /// Ends the watch over a leader that runs etcd, because the list of such members changes. One
     /// that has removed itself still renews leases, but its successor would no longer know of etcd.
-    pub(super) fn end_watch_over_etcd(&mut self) {
+    pub(super) fn stop_watching_etcd_leader(&mut self) {
         if self.node.role().leader.is_some_and(|leader| self.runs_etcd(leader)) {
             self.failover.iter_mut().for_each(Failover::end_watch);
         }
@@ -96,20 +103,20 @@ impl Replica {
         let mut others = self.node.expected_senders();
         others.retain(|member| *member != leader && !self.runs_etcd(*member));
         let Self { failover: Some(failover), node, .. } = self else { return };
-        if !node.is_voter(own.member.0) || node.blank().is_some() {
+        if !node.is_voter(own.id()) || node.lost_data().is_some() {
             return failover.end_watch();
         }
         let is_quorum_with = |members: &[MemberId]| node.is_quorum_with(members);
         let voters = Voters { own, others: others.len(), is_quorum_with };
-        let steps = failover.poll_steps(self.now, &voters);
-        for to in others.into_iter().filter(|_| steps.tells_others) {
+        let actions = failover.poll_actions(self.now, &voters);
+        for to in others.into_iter().filter(|_| actions.tells_others) {
             self.send(encode_suspicion(own, self.node.role().term, to));
         }
-        if steps.is_agreed {
+        if actions.is_agreed {
             let note = Note::LeaderSuspected { leader, refuses_connections };
             self.outputs.push_back(ReplicaOutput::Note(note));
         }
-        if steps.stands {
+        if actions.stands {
             self.node.forget_campaign();
             self.node.campaign_now();
         }

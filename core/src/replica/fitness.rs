@@ -8,14 +8,15 @@ use quorate_proto::raftpb::{self, MessageType};
 use super::Replica;
 use crate::ids::{LogIndex, MemberId};
 use crate::member::{Note, ReplicaOutput};
-use crate::raft::fitness::{Contact, Fitness, Signs};
+use crate::raft::fitness::{Contact, Fitness, ReplicaStatus};
 
 impl Replica {
     /// Notes how far the leader has committed, if this is its message for this member.
     pub(super) fn note_commit(&mut self, from: MemberId, message: &raftpb::Message) {
-        let is_leaders = (self.role.leader, self.role.term.get()) == (Some(from), message.term)
+        let is_from_leader = self.role.leader == Some(from)
+            && self.role.term.get() == message.term
             && self.is_addressed(from, message);
-        let Some(fitness) = self.fitness.as_mut().filter(|_| is_leaders) else { return };
+        let Some(fitness) = self.fitness.as_mut().filter(|_| is_from_leader) else { return };
         match message.r#type() {
             _ if self.role.is_leader => {}
             MessageType::MsgApp => fitness.leader_commit = LogIndex(message.commit),
@@ -26,7 +27,7 @@ impl Replica {
 
     pub(super) fn watch_fitness(&mut self) {
         let Some(fitness) = &self.fitness else { return };
-        let signs = Signs {
+        let status = ReplicaStatus {
             contact: self.contact(fitness),
             committed: self.node.committed(),
             persisted: self.node.persisted(),
@@ -34,8 +35,10 @@ impl Replica {
             is_damaged: self.wants_snapshot,
             is_sole_voter: self.node.is_sole_voter(),
         };
-        if let Some(unfit) = self.fitness.as_mut().and_then(|it| it.on_tick(signs)) {
-            self.outputs.push_back(ReplicaOutput::Note(Note::Fitness { unfit }));
+        if let Some(fitness) = &mut self.fitness
+            && fitness.on_tick(status)
+        {
+            self.outputs.push_back(ReplicaOutput::Note(Note::Fitness { unfit: fitness.unfit() }));
         }
     }
 

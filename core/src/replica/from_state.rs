@@ -48,9 +48,11 @@ impl Replica {
             ToReplica::Withdraw { id } => self.withdraw(id),
             ToReplica::Published { members } => self.node.note_published(members),
             ToReplica::PauseReplication { to, in_term } => {
-                let is_meant = self.role.is_leader && self.role.term == in_term;
-                for member in is_meant.then(|| self.paused.replace(to)).into_iter().flatten() {
-                    self.node.handle_snapshot_sent(member, false);
+                if self.role.is_leader && self.role.term == in_term {
+                    // Raft may still wait for the transfer of a snapshot that was withheld.
+                    for resumed in self.paused.replace(to) {
+                        self.node.handle_snapshot_sent(resumed, false);
+                    }
                 }
             }
             ToReplica::TransferLeader { to, why } => {
@@ -76,6 +78,7 @@ impl Replica {
 
     fn handle_changed(&mut self, index: LogIndex, is_accepted: bool) {
         let effect = self.node.handle_changed(index, is_accepted);
+        // The fastest followers may no longer be a quorum of the new membership.
         if self.read_quorum.forget() {
             self.node.ping();
         }

@@ -11,9 +11,9 @@ use super::Replica;
 use crate::ids::MemberId;
 use crate::limits::APPLY_GAP_MAX;
 use crate::raft::append_batches::AppendBatches;
+use crate::raft::divergence::add_disputed_digest;
 use crate::raft::hints::{UNFIT, UNWATCHED, short_id};
-use crate::raft::parted_logs::stamp_answer;
-use crate::raft::priorities::Step;
+use crate::raft::priorities::PriorityAction;
 
 impl Replica {
     /// Whether a message is from a member to this one. Hints are read before raft checks that.
@@ -35,17 +35,19 @@ impl Replica {
         if self.runs_etcd(MemberId(message.to)) {
             return;
         }
-        self.write_stamp(message);
+        self.write_timestamp(message);
         let configured = self.priorities.as_ref().map_or(0, |it| it.own);
         match message.r#type() {
             MessageType::MsgApp => {
                 // A later leader may have replaced the entry while this append waited.
                 let before =
-                    self.node.stamp(message.index).filter(|it| it.term == message.log_term);
-                message.reject_hint = before.map_or(0, |stamp| stamp.fingerprint);
+                    self.node.digest(message.index).filter(|it| it.term == message.log_term);
+                message.reject_hint = before.map_or(0, |digest| digest.fingerprint);
                 message.priority = configured;
             }
-            MessageType::MsgReadIndexResp => stamp_answer(message, |index| self.node.stamp(index)),
+            MessageType::MsgReadIndexResp => {
+                add_disputed_digest(message, |index| self.node.digest(index))
+            }
             MessageType::MsgHeartbeat => {
                 message.reject_hint = self.node.shared(&self.cut_rule);
                 message.commit_term = self.node.term_at(message.commit).unwrap_or(0);
@@ -94,8 +96,8 @@ impl Replica {
         let may_lead = |member| node.is_voter(member) && !paused.contains(member);
         let matched = |member| node.matched(member).filter(|_| may_lead(member));
         match priorities.on_tick(self.now, node.accepted(), matched) {
-            Some(Step::TryDisk) => _ = node.propose([(Bytes::new(), 0)].into_iter()),
-            Some(Step::HandOver(to)) => {
+            Some(PriorityAction::TestDisk) => _ = node.propose([(Bytes::new(), 0)].into_iter()),
+            Some(PriorityAction::HandOver(to)) => {
                 self.hand_over(Some(to), "that member has a higher --leader-priority");
             }
             None => {}
@@ -111,6 +113,6 @@ impl Replica {
     /// Sends all batches, because the leader or the members change.
     pub(super) fn end_batches(&mut self) {
         let held = self.batches.as_mut().map(AppendBatches::take_all);
-        self.post(held.unwrap_or_default());
+        self.send_when_durable(held.unwrap_or_default());
     }
 }

@@ -10,7 +10,7 @@ use crate::time::Time;
 const ALLOCATION_ITEMS: usize = 64;
 
 impl Replica {
-    /// Panics if two parts of this machine that must agree do not. Simulators and tests call it
+    /// Panics if two parts of the replica that must agree do not. Simulators and tests call it
     /// after each drain; a server never does.
     pub fn check_invariants(&self) {
         if self.is_halted {
@@ -68,12 +68,12 @@ impl Replica {
         let may_wait =
             || self.unsynced.holds_entries() || self.backlog.room(at.applied, emitted) == 0;
         assert!(
-            emitted == ready || emitted < ready && may_wait(),
+            emitted == ready || (emitted < ready && may_wait()),
             "entries are handed out up to {emitted}, but the log has {at:?}"
         );
     }
 
-    /// Raft has been told what this machine has decided.
+    /// Raft has been told what the replica has decided.
     fn check_raft_has_inputs(&self) {
         let Self { node, role, .. } = self;
         assert!(
@@ -115,7 +115,7 @@ impl Replica {
             removal_grace.map_or(!self.is_removed, |end| ends.contains(&end)),
             "the grace period after a removal ends at {removal_grace:?}, not in {ends:?}"
         );
-        if let Some(LeaderOutage { since, noted_at }) = self.leadership.absence {
+        if let Some(LeaderOutage { since, noted_at }) = self.leadership.outage {
             let first = since + ELECTIONS_MAX * election_timeout;
             let due = noted_at.map_or(first, |at| at + self.leadership.note_interval);
             assert!(due >= last_tick, "at {now}, a missing leader is not noted since {due}");
@@ -142,9 +142,9 @@ impl Replica {
         let has_leader = role.is_leader || role.leader.is_some_and(|it| self.has_heard(it));
         let misses_leader = !has_leader && node.has_member(leadership.own) && !node.awaits_data();
         assert!(
-            leadership.absence.is_some() == misses_leader,
+            leadership.outage.is_some() == misses_leader,
             "the outage {:?} does not fit {role:?}",
-            leadership.absence
+            leadership.outage
         );
         assert!(
             !misses_leader || node.is_voter(leadership.own) || role.leader.is_none(),

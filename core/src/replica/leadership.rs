@@ -7,7 +7,7 @@ use super::Replica;
 use crate::ids::MemberId;
 use crate::input::Role;
 use crate::member::{Config, Note, ReplicaOutput};
-use crate::raft::own_disk_lag::StallStep;
+use crate::raft::own_disk_lag::StallAction;
 use crate::time::{Duration, Time};
 
 /// Election timeouts after which a missing leader is noted: most elections take less. In this time,
@@ -20,8 +20,8 @@ pub(super) struct Leadership {
     pub(super) note_interval: Duration,
     /// The successor of this leader, and the reason for the transfer.
     pub(super) handover: Option<(MemberId, &'static str)>,
-    pub(super) absence: Option<LeaderOutage>,
-    /// When the election of which the state was told counts as failed.
+    pub(super) outage: Option<LeaderOutage>,
+    /// If the state was told that an election is under way: when that counts as failed.
     pub(super) election_ends: Option<Time>,
     /// Ticks since the last message of the leader that this member follows.
     pub(super) silent_ticks: u32,
@@ -44,7 +44,7 @@ impl Leadership {
             own,
             note_interval,
             handover: None,
-            absence: None,
+            outage: None,
             election_ends: None,
             silent_ticks: 0,
             answered: BTreeMap::new(),
@@ -76,11 +76,11 @@ impl Replica {
         }
         let has_stalled = self.node.role().is_leader && self.unsynced.is_stalled();
         match self.lag.poll_stall(self.now, has_stalled) {
-            Some(StallStep::HandOver) => {
+            Some(StallAction::HandOver) => {
                 crate::probe!("leadership transferred for a stalled disk");
                 self.hand_over(None, "this member's disk does not answer");
             }
-            Some(StallStep::StepDown) => {
+            Some(StallAction::StepDown) => {
                 crate::probe!("leader stepped down for a stalled disk");
                 self.node.step_down();
                 self.announce_role("this member's disk does not answer");
@@ -117,6 +117,7 @@ impl Replica {
         self.leadership.answered.clear();
         let handover = self.leadership.handover.take().filter(|_| role.term > before.term);
         if before.is_leader {
+            // Within its term, a leader steps down only by its own decision, or by CheckQuorum.
             let has_lost_quorum = role.term == before.term && why.is_empty();
             let (to, why) = match handover {
                 _ if has_lost_quorum => (None, "no quorum answers"),
@@ -127,7 +128,7 @@ impl Replica {
             let note = Note::SteppedDown { term: before.term, to, why };
             self.outputs.push_back(ReplicaOutput::Note(note));
             if has_lost_quorum {
-                self.note_absence();
+                self.note_outage();
             }
         }
         let note = match role.leader {
@@ -143,21 +144,21 @@ impl Replica {
         self.forget_silent_leader();
         let Role { leader, is_leader, .. } = self.node.role();
         if is_leader || leader.is_some_and(|leader| self.has_heard(leader)) {
-            let absence = self.leadership.absence.take();
-            if let Some(LeaderOutage { since, noted_at: Some(_) }) = absence {
+            let outage = self.leadership.outage.take();
+            if let Some(LeaderOutage { since, noted_at: Some(_) }) = outage {
                 let note = Note::LeaderFound { after: self.now.since(since) };
                 self.outputs.push_back(ReplicaOutput::Note(note));
             }
             return;
         }
-        // A voter with a sick disk never campaigns. Only without a leader does it ask the others
-        // whether they have agreed on its removal.
+        // A member asks the others whether they have agreed on its removal only while it has no
+        // leader. A voter with a failing disk never campaigns, so raft would not forget its leader.
         if self.removal_grace.is_some() {
             self.node.forget_leader();
         }
         // A member without data has notes of its own.
         if !self.node.has_member(self.leadership.own) || self.node.awaits_data() {
-            self.leadership.absence = None;
+            self.leadership.outage = None;
             return;
         }
         // A voter forgets a silent leader when it campaigns. A learner never would, and its
@@ -166,13 +167,13 @@ impl Replica {
             self.node.forget_leader();
         }
         let new = LeaderOutage { since: self.now, noted_at: None };
-        let LeaderOutage { since, noted_at } = *self.leadership.absence.get_or_insert(new);
+        let LeaderOutage { since, noted_at } = *self.leadership.outage.get_or_insert(new);
         let is_due = match noted_at {
             Some(at) => self.now.since(at) >= self.leadership.note_interval,
             None => self.now.since(since) >= ELECTIONS_MAX * self.election_timeout,
         };
         if is_due {
-            self.note_absence();
+            self.note_outage();
         }
     }
 
@@ -188,9 +189,9 @@ impl Replica {
     }
 
     /// Notes the absence of a leader, and the members that are silent.
-    fn note_absence(&mut self) {
-        let since = self.leadership.absence.map_or(self.now, |absence| absence.since);
-        self.leadership.absence = Some(LeaderOutage { since, noted_at: Some(self.now) });
+    fn note_outage(&mut self) {
+        let since = self.leadership.outage.map_or(self.now, |outage| outage.since);
+        self.leadership.outage = Some(LeaderOutage { since, noted_at: Some(self.now) });
         // Heartbeats and their answers came at each tick, until the quorum or the leader was lost.
         let recently = self.now - ELECTIONS_MAX * self.election_timeout;
         let heard_since = recently.max(since - self.election_timeout / 2);

@@ -16,9 +16,9 @@ const LISTENING_TIMEOUTS: u32 = 3;
 /// Shortest time of listening: peers connect again at their own pace, whatever the timeout.
 const LISTENING_MIN: Duration = Duration::from_secs(3);
 
-/// The state of a member whose log is blank.
+/// The timers of a member that waits for its data, or to learn whether it has lost any.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct WaitForData {
     /// For this long, a sole voter without data still listens whether others speak to it: its
     /// cluster may have grown before it lost its data. Ticks count it down, since a process that
     /// did not run has not listened.
@@ -31,7 +31,7 @@ pub(super) struct Waiting {
     note_interval: Duration,
 }
 
-impl Waiting {
+impl WaitForData {
     pub(super) fn new(config: &Config) -> Self {
         Self {
             listening: LISTENING_MIN.max(config.election_timeout * LISTENING_TIMEOUTS),
@@ -50,26 +50,34 @@ impl Waiting {
 impl Replica {
     /// Whether this member must not stand for election, because it has lost its data or may have.
     pub(super) fn waits_for_data(&self) -> bool {
-        let listens = || !self.waiting.listening.is_zero() && self.node.is_sole_voter();
-        self.waiting.is_held
-            || self.node.is_being_refilled() && self.node.is_sole_voter()
-            || self.node.blank().is_some_and(|blank| blank.has_met_data || listens())
+        if self.waiting.is_held {
+            return true;
+        }
+        // The first entries of a refilled log may make this member the only voter, as it once was.
+        // It would then elect itself, without the later entries.
+        if self.node.is_being_refilled() && self.node.is_sole_voter() {
+            return true;
+        }
+        let Some(lost_data) = self.node.lost_data() else { return false };
+        lost_data.has_met_data || (!self.waiting.listening.is_zero() && self.node.is_sole_voter())
     }
 
-    /// Takes a message that is about lost data: a request for a snapshot, or what a member without
-    /// data must not deal with. Whether it was such a message.
+    /// Handles a request for a snapshot, and any message that raft must not get while this member
+    /// lacks its data. Returns whether it has consumed the message.
     pub(super) fn handle_lost_data_message(
         &mut self,
         from: MemberId,
         message: &raftpb::Message,
     ) -> bool {
         if message.blank_boot != 0 && message.r#type() == MessageType::MsgAppResp {
-            self.handle_request(from, message);
+            self.handle_snapshot_request(from, message);
             return true;
         }
-        // The crate would answer a new leader with the request that was meant for the last one.
-        let leads = matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgHeartbeat);
-        if leads && (self.runs_etcd(from) || self.node.has_asked_before(message.term)) {
+        // The raft crate would answer a new leader with the request that was meant for the last
+        // one.
+        let is_from_leader =
+            matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgHeartbeat);
+        if is_from_leader && (self.runs_etcd(from) || self.node.has_asked_before(message.term)) {
             self.node.forget_snapshot_request();
         }
         if let Some(acknowledgement) = self.node.acknowledge_requested(from, message) {
@@ -80,15 +88,15 @@ impl Replica {
             let how = Misbehaviour::MissingEntries;
             self.outputs.push_back(ReplicaOutput::Misbehaved { from, how });
         }
-        let Some(blank) = self.node.blank() else { return false };
-        match self.node.check_for_blank(&blank, from, message) {
-            Ok(Handling::Usual) => return false,
+        let Some(lost_data) = self.node.lost_data() else { return false };
+        match self.node.check_while_data_is_lost(&lost_data, from, message) {
+            Ok(Handling::PassToRaft) => return false,
             Ok(Handling::Ignore) => {}
             Ok(Handling::AskSnapshot) if self.runs_etcd(from) => self.note_no_snapshot(from),
             Ok(Handling::AskSnapshot) => {
                 crate::probe!("member without data asked for a snapshot");
                 self.waiting.asked = Some((from, self.now));
-                self.send(blank.ask_snapshot(message));
+                self.send(lost_data.ask_snapshot(message));
             }
             Err(how) => self.outputs.push_back(ReplicaOutput::Misbehaved { from, how }),
         }
@@ -96,8 +104,8 @@ impl Replica {
         true
     }
 
-    fn handle_request(&mut self, from: MemberId, message: &raftpb::Message) {
-        match self.node.handle_request(from, message) {
+    fn handle_snapshot_request(&mut self, from: MemberId, message: &raftpb::Message) {
+        match self.node.handle_snapshot_request(from, message) {
             Ok(SnapshotRequestResult::Known) => {}
             Ok(SnapshotRequestResult::New) => {
                 // A snapshot that was withheld from its previous disk is not on its way.
@@ -114,9 +122,9 @@ impl Replica {
         }
     }
 
-    /// Asks the leader for a snapshot, if one is wanted. A leader first hands leadership over: it
-    /// leads as well as others, but has no one to ask. An etcd member would take the request for a
-    /// rejection of entries.
+    /// Asks the leader for a snapshot, if the state wants one. A leader has no one to ask, so it
+    /// first hands leadership over. A leader that runs etcd is not asked, because it would take the
+    /// request for a rejection of entries.
     pub(super) fn ask_snapshot(&mut self) {
         if !self.wants_snapshot {
             return;

@@ -1,7 +1,11 @@
-//! The consensus machine: routes inputs to the modules of [`raft`](crate::raft).
+//! The state machine for consensus: routes inputs to the modules of [`raft`](crate::raft).
 //!
 //! Raft's own state is only looked at when outputs are drained, so all proposals fed between two
 //! drains leave as one append and one [`Persist`].
+//!
+//! The "shell" is the code that does a member's I/O, in the server or in the simulator. It "drains"
+//! the replica by polling outputs until there are none. `State` is the member's other state
+//! machine, which applies entries and serves clients.
 //!
 //! A shell must guarantee:
 //! - Batches are written in order. `Persisted` may skip numbers: it covers all before it. It may
@@ -17,6 +21,7 @@
 //! See etcd v3.7.1 `server/etcdserver/raft.go`
 
 mod announcements;
+mod divergence;
 mod expiry;
 mod failover;
 mod fitness;
@@ -26,7 +31,6 @@ mod invariants;
 mod leadership;
 mod lost_data;
 mod outgoing;
-mod parted_logs;
 mod proposals;
 mod required_entry;
 
@@ -37,7 +41,7 @@ use alloc::vec::Vec;
 use quorate_proto::raftpb::{self, MessageType};
 
 use self::leadership::Leadership;
-use self::lost_data::Waiting;
+use self::lost_data::WaitForData;
 use self::proposals::{ForwardedProposals, Proposal};
 use self::required_entry::RequiredEntry;
 use crate::error::StorageFault;
@@ -49,17 +53,17 @@ use crate::member::{Config, Pinned, ReplicaInput, ReplicaOutput, ToState};
 use crate::output::Persist;
 use crate::raft::append_batches::AppendBatches;
 use crate::raft::barrier::Barriers;
+use crate::raft::divergence::DivergenceCheck;
 use crate::raft::expiry::LeaderClock;
 use crate::raft::failover::Failover;
 use crate::raft::fitness::Fitness;
-use crate::raft::full_disks::Paused;
-use crate::raft::node::{CutRule, Node, Work};
-use crate::raft::own_disk_lag::Lag;
-use crate::raft::parted_logs::PartedLogs;
+use crate::raft::full_disks::PausedFollowers;
+use crate::raft::node::{CutRule, Node, ReadyWork};
+use crate::raft::own_disk_lag::OwnDiskLag;
 use crate::raft::pointers::Pointers;
 use crate::raft::priorities::Priorities;
 use crate::raft::read_quorum::ReadQuorum;
-use crate::raft::unapplied::Backlog;
+use crate::raft::unapplied::ApplyBacklog;
 use crate::raft::unsynced::{UnsyncedBatch, UnsyncedBatches};
 use crate::schema::origin::Origin;
 use crate::storage::{LogContents, SnapshotMetadata};
@@ -77,11 +81,11 @@ pub struct Replica {
     cut_rule: CutRule,
     node: Node,
     unsynced: UnsyncedBatches,
-    lag: Lag,
+    lag: OwnDiskLag,
     barriers: Barriers,
     read_quorum: ReadQuorum,
-    paused: Paused,
-    parted_logs: PartedLogs,
+    paused: PausedFollowers,
+    divergence: DivergenceCheck,
     /// Each of these five exists if the configuration asks for it.
     failover: Option<Failover>,
     priorities: Option<Priorities>,
@@ -90,7 +94,7 @@ pub struct Replica {
     leader_clock: Option<LeaderClock>,
     has_watchers: bool,
     proposals: Vec<Proposal>,
-    /// They wait until then after a pause of this member.
+    /// After a pause of this member, its own proposals wait until then.
     proposes_from: Time,
     /// The deadline of the proposal that comes next.
     next_deadline: Option<(RequestId, Time)>,
@@ -101,17 +105,21 @@ pub struct Replica {
     heard: BTreeMap<MemberId, Time>,
     election_timeout: Duration,
     followers: Followers,
-    backlog: Backlog,
+    backlog: ApplyBacklog,
+    /// The entry after which the log on disk begins.
     snapshot: LogIndex,
+    /// The last entry that the store has durably.
     stored: LogIndex,
+    /// The role as `State` was last told. Raft's own may be newer until the next drain.
     role: Role,
     announced_commit: LogIndex,
     leadership: Leadership,
+    /// Whether `State` was asked for a snapshot to send to followers, and has not answered.
     awaits_snapshot: bool,
     pinned: Pinned,
     /// Whether `State` waits for a snapshot to replace it.
     wants_snapshot: bool,
-    waiting: Waiting,
+    waiting: WaitForData,
     required: RequiredEntry,
     /// The end of the log as `State` knows it, while there is no leader.
     announced_end: Option<LogPosition>,
@@ -167,11 +175,11 @@ impl Replica {
             },
             node,
             unsynced: UnsyncedBatches::new(config.election_timeout / 2),
-            lag: Lag::new(config.election_timeout),
+            lag: OwnDiskLag::new(config.election_timeout),
             barriers: Barriers::new(config.member, config.boot),
             read_quorum: ReadQuorum::default(),
-            paused: Paused::default(),
-            parted_logs: PartedLogs::new(config),
+            paused: PausedFollowers::default(),
+            divergence: DivergenceCheck::new(config),
             failover: config.has_fast_failover.then(|| Failover::new(tick, election_timeout)),
             priorities: config
                 .leader_priority
@@ -188,7 +196,7 @@ impl Replica {
             heard: BTreeMap::new(),
             election_timeout,
             followers: Followers::default(),
-            backlog: Backlog::new(config),
+            backlog: ApplyBacklog::new(config),
             snapshot,
             stored: stored.index,
             role: Role::default(),
@@ -197,7 +205,7 @@ impl Replica {
             awaits_snapshot: false,
             pinned: Pinned::default(),
             wants_snapshot: false,
-            waiting: Waiting::new(config),
+            waiting: WaitForData::new(config),
             required: RequiredEntry::default(),
             announced_end: None,
             stands_first: config.stands_first,
@@ -220,9 +228,9 @@ impl Replica {
         match input {
             ReplicaInput::FromState(message) => self.handle_state(message)?,
             ReplicaInput::Peer { from, message } => {
-                let stamp = expiry::stamp_in(&message);
+                let timestamp = expiry::timestamp_in(&message);
                 self.handle_peer(from, *message);
-                self.note_stamp(from, stamp);
+                self.note_timestamp(from, timestamp);
             }
             ReplicaInput::Persisted { number } => self.handle_persisted(number)?,
             ReplicaInput::SnapshotSent { to, delivered } => {
@@ -254,7 +262,7 @@ impl Replica {
                 if !members.is_empty() {
                     self.node.withhold_first_entry();
                 }
-                self.end_watch_over_etcd();
+                self.stop_watching_etcd_leader();
                 self.etcd_members = members;
             }
             ReplicaInput::TransferLeader { to, why } => {
@@ -266,7 +274,8 @@ impl Replica {
 
     /// Starts the removal grace period, once another member says that this one was removed. Its own
     /// log is not enough: the remaining members may not know that the change is committed, and need
-    /// its vote to find out, however long they are cut off. A member that says so knows for good.
+    /// its vote to find out, however long they are cut off. A member that reports the removal has
+    /// that commit on its disk.
     fn begin_removal_grace(&mut self) {
         self.removal_grace
             .get_or_insert(self.now + REMOVAL_GRACE_ELECTIONS * self.election_timeout);
@@ -281,7 +290,7 @@ impl Replica {
 
     fn handle_peer(&mut self, from: MemberId, message: raftpb::Message) {
         let term = Term(message.term);
-        if self.handle_parted_log(from, &message) || self.handle_lost_data_message(from, &message) {
+        if self.handle_divergence(from, &message) || self.handle_lost_data_message(from, &message) {
             // Raft does not get this message, but its sender is not silent.
             return self.note_heard(from, term);
         }
@@ -293,7 +302,9 @@ impl Replica {
                 self.leadership.answered.insert(from, self.now);
             }
         }
-        if self.asks_vote_in_vain(&message) || self.intercept(from, &message) {
+        if self.candidate_lacks_required_entry(&message)
+            || self.intercept_for_failover(from, &message)
+        {
             return;
         }
         self.read_hints(from, &message);
@@ -361,7 +372,7 @@ impl Replica {
         }
         self.run_stall_watch();
         messages.into_iter().for_each(|message| self.send(message));
-        while let Some(entries) = self.unsynced.take_settled() {
+        while let Some(entries) = self.unsynced.take_released_entries() {
             self.tell_state(ToState::Committed { entries });
         }
         Ok(())
@@ -397,11 +408,12 @@ impl Replica {
         self.follow_priorities();
         self.failover.iter_mut().for_each(|failover| failover.on_tick(self.now));
         self.announce_election_end();
-        // First, because a learner forgets at each tick a leader that its old list lacks.
+        // This needs a leader, so it comes before `watch_leader`. There, a learner forgets a leader
+        // that its outdated list of members lacks.
         self.ask_snapshot();
         self.watch_leader();
         self.watch_fitness();
-        self.ask_doubtful_leader();
+        self.query_diverged_leader();
         self.note_data_lost();
         self.announce_followers();
         if cfg!(debug_assertions) {
@@ -418,9 +430,11 @@ impl Replica {
         // Announce the role first: it must be known before a proposal is reported as dropped.
         self.announce_role("");
         self.flush_proposals();
-        self.stands_first &= self.role.term.get() <= 1;
-        let is_due = !self.role.is_leader && (self.stands_first || self.node.is_sole_voter());
-        if is_due && self.may_campaign() {
+        if self.role.term.get() > 1 {
+            self.stands_first = false;
+        }
+        let needs_no_timeout = self.stands_first || self.node.is_sole_voter();
+        if !self.role.is_leader && needs_no_timeout && self.may_campaign() {
             self.node.campaign_now();
         }
         self.run_failover();
@@ -439,7 +453,7 @@ impl Replica {
         self.pointers().check_order()
     }
 
-    fn emit(&mut self, mut work: Work) {
+    fn emit(&mut self, mut work: ReadyWork) {
         if work.snapshot.is_some() {
             self.heard.retain(|member, _| self.node.has_member(*member));
         }
@@ -451,7 +465,9 @@ impl Replica {
             work.messages = self.batch_appends(work.messages);
         }
         self.read_quorum.note_waiting(self.now, self.node.reads_waiting(), is_served);
-        self.post(work.messages);
+        // The batch is recorded by now, so messages that depend on it are held. The others leave
+        // before it: a leader's followers then write while it writes itself.
+        self.send_when_durable(work.messages);
         self.outputs.extend(persist.map(ReplicaOutput::Persist));
         for (context, index) in work.reads {
             for context in self.barriers.take_reached(&context) {
@@ -467,14 +483,16 @@ impl Replica {
     }
 
     /// Builds the batch for the disk and records it as outstanding.
-    fn batch(&mut self, work: &mut Work) -> Option<Persist> {
+    fn batch(&mut self, work: &mut ReadyWork) -> Option<Persist> {
         if !work.has_batch() {
             if let Some(ready) = self.unsynced.note_empty(work.ready) {
                 self.node.handle_persisted(ready);
             }
             return None;
         }
-        self.wants_snapshot &= work.snapshot.is_none();
+        if work.snapshot.is_some() {
+            self.wants_snapshot = false;
+        }
         let number = self.unsynced.next_number();
         self.unsynced.note_emitted(UnsyncedBatch {
             number,
@@ -550,7 +568,7 @@ impl Machine for Replica {
         }
         self.run_failover();
         let due = self.batches.as_mut().map(|batches| batches.take_due(self.now));
-        self.post(due.unwrap_or_default());
+        self.send_when_durable(due.unwrap_or_default());
         if cfg!(debug_assertions) {
             self.check_timeout();
         }

@@ -10,7 +10,7 @@ use crate::ids::MemberId;
 
 impl Replica {
     /// Sends raft's messages, each as soon as the disk allows it.
-    pub(super) fn post(&mut self, messages: Vec<raftpb::Message>) {
+    pub(super) fn send_when_durable(&mut self, messages: Vec<raftpb::Message>) {
         for mut message in messages {
             if self.paused.withholds(&message) {
                 continue;

@@ -75,12 +75,13 @@ const PAUSE_PART: u32 = 2;
 const SYNC_PART: u32 = 10;
 
 impl Replica {
-    /// Advances the clock, never backwards. The callers of writes from before a pause may have
-    /// repeated them elsewhere, and gone on. So proposals wait for a tick, in which the state can
-    /// withdraw those.
+    /// Advances the clock, never backwards.
     pub(super) fn advance(&mut self, now: Time) {
         self.now = self.now.max(now);
         let has_paused = self.now.since(self.next_tick) >= self.election_timeout / PAUSE_PART;
+        // During a pause of this process, callers may have given up, repeated their writes
+        // elsewhere, and gone on. So proposals wait for a tick, in which the state can withdraw
+        // those writes.
         if has_paused && self.leader_clock.is_some() {
             self.proposes_from = self.now + self.tick;
         }
@@ -123,6 +124,8 @@ impl Replica {
         }
         self.expire_proposals();
         let role = self.node.role();
+        // The state repeats a proposal once it knows that its term has ended without it. If the
+        // first copy could enter the log in another term, it might be applied twice.
         let may_go = |p: &Proposal| {
             p.in_term == role.term && (p.may_forward || role.is_leader) && !p.is_withdrawn
         };

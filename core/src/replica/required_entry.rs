@@ -22,10 +22,11 @@ impl Replica {
         let RequiredEntry { holder, position } = self.required;
         // This member follows no leader of another history, so it must not wait for one.
         LogPosition { term, index } >= position
-            || holder.is_some_and(|holder| self.parted_logs.has_parted(holder))
+            || holder.is_some_and(|holder| self.divergence.has_diverged(holder))
     }
 
-    pub(super) fn asks_vote_in_vain(&self, message: &Message) -> bool {
+    /// Whether a message asks for a vote for a log that lacks the required entry.
+    pub(super) fn candidate_lacks_required_entry(&self, message: &Message) -> bool {
         matches!(message.r#type(), MessageType::MsgVote | MessageType::MsgPreVote)
             && !self.may_be_elected((message.log_term, message.index))
     }

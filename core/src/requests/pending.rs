@@ -25,7 +25,7 @@ use crate::storage::EntryKind;
 use crate::tight_limits::TightLimit;
 use crate::time::{Duration, Time, Wake};
 
-/// The waiter of a proposal.
+/// Who waits for the result of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waiter {
     /// A client.
@@ -58,7 +58,7 @@ impl Waiter {
 
     /// Whether only the leader itself may propose it: if forwarded or repeated, it could come from
     /// a deposed leader, whose leases and reports are outdated.
-    fn is_leaders_own(self) -> bool {
+    fn is_leader_only(self) -> bool {
         match self {
             Self::Expiry(_) | Self::Renewal(_) | Self::Checkpoint | Self::Decision => true,
             Self::Client(_) | Self::Physical(_) | Self::Upkeep => false,
@@ -69,10 +69,12 @@ impl Waiter {
 /// One proposal.
 #[derive(Debug)]
 struct Proposal {
+    /// When this member answers with a time-out.
     deadline: Time,
     /// The earlier of that deadline and its client's own.
     fails_at: Time,
     waiter: Waiter,
+    /// The term in which it was last sent; `None` while it is unsent.
     sent_in: Option<Term>,
     /// `None` if it cannot be proposed again.
     data: Option<Bytes>,
@@ -145,8 +147,8 @@ impl Pending {
         self.suffix = last.0 & ((1 << REQUEST_SUFFIX_BITS) - 1);
     }
 
-    /// Adds a proposal. With the term of a known leader it is returned, to be sent; otherwise it
-    /// stays unsent.
+    /// Adds a proposal. If there is a leader, `led_in` is its term, and the proposal is returned to
+    /// be sent. Otherwise it stays unsent.
     pub(crate) fn insert(
         &mut self,
         now: Time,
@@ -159,8 +161,9 @@ impl Pending {
         if self.waiting.len() >= self.requests_max {
             return Err(Refusal::RequestTooManyRequests);
         }
+        // The data is kept only to propose it again. Without room, the proposal gets one attempt.
         let has_room = self.kept_bytes + data.len() as u64 <= self.bytes_max;
-        let kept = (has_room && !waiter.is_leaders_own()).then(|| data.clone());
+        let kept = (has_room && !waiter.is_leader_only()).then(|| data.clone());
         if led_in.is_none() && kept.is_none() {
             return Err(Refusal::NoLeader);
         }
@@ -176,7 +179,7 @@ impl Pending {
             self.unsent.insert(id);
             return Ok(None);
         }
-        Ok(Some(Sending { id, data, kind, may_forward: !waiter.is_leaders_own(), fails_at }))
+        Ok(Some(Sending { id, data, kind, may_forward: !waiter.is_leader_only(), fails_at }))
     }
 
     /// Removes proposal `id` and returns its waiter, if the proposal is this member's.
@@ -200,7 +203,9 @@ impl Pending {
         if self.unsent.contains(&id) {
             return self.remove(id);
         }
-        self.kept_bytes -= size(self.waiting.get_mut(&id)?.data.take().as_ref());
+        // It may still be applied, so it stays. Without its data it cannot be proposed again.
+        let data = self.waiting.get_mut(&id)?.data.take();
+        self.kept_bytes -= size(data.as_ref());
         None
     }
 
@@ -238,24 +243,25 @@ impl Pending {
     /// `term` is applied. Returns those that cannot be proposed again.
     pub(crate) fn on_term_applied(&mut self, term: Term) -> Vec<RequestId> {
         let is_lost = |p: &Proposal| p.sent_in.is_some_and(|sent_in| sent_in < term);
-        let mut hopeless = Vec::new();
+        let mut unrepeatable = Vec::new();
         for (&id, proposal) in self.waiting.iter_mut().filter(|(_, p)| is_lost(p)) {
             if proposal.data.is_none() {
-                hopeless.push(id);
+                unrepeatable.push(id);
                 continue;
             }
             proposal.sent_in = None;
             self.unsent.insert(id);
         }
-        hopeless
+        unrepeatable
     }
 
     /// Handles a snapshot that skipped entries up to `term`. Proposals among them may have been
     /// applied, so they are never proposed again.
     pub(crate) fn on_terms_skipped(&mut self, term: Term) {
-        let is_doubtful = |p: &Proposal| p.sent_in.is_some_and(|sent_in| sent_in <= term);
-        for proposal in self.waiting.values_mut().filter(|p| is_doubtful(p)) {
-            self.kept_bytes -= size(proposal.data.take().as_ref());
+        let may_be_applied = |p: &Proposal| p.sent_in.is_some_and(|sent_in| sent_in <= term);
+        for proposal in self.waiting.values_mut().filter(|p| may_be_applied(p)) {
+            let data = proposal.data.take();
+            self.kept_bytes -= size(data.as_ref());
         }
     }
 

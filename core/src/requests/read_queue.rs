@@ -1,4 +1,12 @@
 //! Linearizable reads that wait until this member is provably current.
+//!
+//! ```text
+//!   enter --> waiting --poll_barrier--> batch --handle_reached--> has an index --> poll_current
+//! ```
+//!
+//! A barrier is Raft's ReadIndex: the leader answers it with its commit index. A read may be served
+//! once that index is applied here. It never joins a barrier that was asked for before it arrived,
+//! because that index could lack a write that finished in between.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -22,6 +30,7 @@ struct ReadBatch<T> {
     /// Its earlier barriers with their times. On a slow link, only their answers come in time.
     earlier: Vec<(BarrierId, Time)>,
     deadline: Time,
+    /// The read index, once a barrier is answered.
     index: Option<LogIndex>,
     waiters: Vec<T>,
 }
@@ -38,13 +47,17 @@ impl<T> ReadBatch<T> {
 /// The queue; `T` identifies a waiting read.
 #[derive(Debug)]
 pub(crate) struct ReadQueue<T> {
+    /// Reads that have no barrier yet.
     waiting: Vec<T>,
+    /// When the oldest of these arrived.
     since: Time,
     batches: VecDeque<ReadBatch<T>>,
     timeout: Duration,
+    /// The number of the newest barrier.
     contexts: u64,
     /// Barriers that had to be asked for again.
     retries: u64,
+    /// All reads, with or without a barrier.
     size: usize,
 }
 

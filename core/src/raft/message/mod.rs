@@ -432,7 +432,7 @@ pub(crate) fn import_snapshot(metadata: &SnapshotMetadata) -> Option<eraftpb::Sn
     })
 }
 
-/// Sorts messages, so that their order is the same on every machine, and merges consecutive
+/// Sorts messages, so that their order is the same on every host, and merges consecutive
 /// appends.
 pub(crate) fn order_messages(
     mut messages: Vec<raftpb::Message>,
@@ -471,7 +471,8 @@ pub(super) fn merge_append(
     };
     let continues = (next.index, next.log_term) == end_of(last);
     let repeats = (next.index, next.log_term) == (last.index, last.log_term);
-    if !(continues || repeats && next.entries.is_empty()) {
+    let only_commits = repeats && next.entries.is_empty();
+    if !continues && !only_commits {
         return Some(next);
     }
     if !last.entries.is_empty() && bytes(last) + bytes(&next) > bytes_max {

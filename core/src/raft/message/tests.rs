@@ -25,8 +25,8 @@ fn entry(index: u64, term: u64) -> raftpb::Entry {
     raftpb::Entry { index, term, data: Bytes::from_static(b"x"), ..Default::default() }
 }
 
-fn check(standing: ValidationContext, message: raftpb::Message) -> Result<bool, Misbehaviour> {
-    standing.parse(MemberId(2), message).map(|parsed| parsed.is_some())
+fn check(context: ValidationContext, message: raftpb::Message) -> Result<bool, Misbehaviour> {
+    context.parse(MemberId(2), message).map(|parsed| parsed.is_some())
 }
 
 #[test]

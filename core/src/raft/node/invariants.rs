@@ -28,12 +28,12 @@ impl Node {
         );
         assert!(
             self.early_reads.is_empty()
-                || raft.state == StateRole::Leader && !raft.commit_to_current_term(),
+                || (raft.state == StateRole::Leader && !raft.commit_to_current_term()),
             "{} barriers wait, but not for a leader's first commit",
             self.early_reads.len()
         );
         log.check_invariants(now, self.applied().get(), self.accepted().get());
-        self.recovery.check_invariants(raft.term);
+        self.data_loss.check_invariants(raft.term);
         self.history.check_invariants(self.purged(), self.emitted);
         self.check_changes(now);
     }
@@ -74,7 +74,11 @@ impl Node {
         );
         let wanted = self.cut_point(stored, rule);
         let possible = self.history.known_at(wanted.min(needed.unwrap_or(wanted)));
-        assert_eq!(possible.map(|it| it.0), Some(start), "the log is not cut where it can be");
+        assert_eq!(
+            possible.map(|(index, _)| index),
+            Some(start),
+            "the log is not cut where it can be"
+        );
     }
 
     /// Panics if a member that needs a snapshot could take a step towards one, and has not.

@@ -1,6 +1,8 @@
 //! Members that lost their data: this one, and those that ask this leader for a snapshot.
 //!
-//! The rules and the reasons for them are in [`lost_data`](crate::raft::lost_data).
+//! The rules and the reasons for them are in [`lost_data`](crate::raft::lost_data). A member "has
+//! served" if it has been a working part of its cluster, so that an empty log means a loss. Each
+//! member "publishes" its name and client URLs in an entry when it starts, which proves that.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -17,7 +19,7 @@ use crate::error::Misbehaviour;
 use crate::ids::MemberId;
 use crate::member::Config;
 use crate::raft::confchange::parse_change;
-use crate::raft::lost_data::{Blank, Handling};
+use crate::raft::lost_data::{Handling, LostData};
 use crate::raft::message::{export_entry, snapshot_index};
 
 /// Requests that are ignored after a snapshot was sent: they left before it arrived.
@@ -28,36 +30,36 @@ const PUBLISHED_BYTES_MAX: usize = 64 << 10;
 
 /// Members that have lost their data, as far as this one knows.
 #[derive(Debug)]
-pub(super) struct Recovery {
+pub(super) struct DataLossTracker {
     /// Whether this member may have served before this start.
     has_served: bool,
-    /// Whether an entry or a peer's record proves it.
+    /// Whether an entry or a peer's record proves that it has served.
     is_proven: bool,
     /// Whether a peer has recorded an earlier directory, which may have voted before any had data.
     is_replacement: bool,
-    /// This start; never 0.
+    /// Identifies this start; never 0.
     boot: u64,
     /// Whether this member has met one with data since it started.
     has_met_data: bool,
-    /// The term of the last leader that credited this member with entries that its log lacks.
-    lost_in: Option<u64>,
+    /// The term of the last leader whose heartbeat committed entries that this log lacks.
+    old_copy_found_in: Option<u64>,
     /// Members that have served, by what is applied here.
     published: Vec<MemberId>,
     /// Requests for a snapshot from this leader; at most one for each member.
-    requests: BTreeMap<MemberId, Request>,
+    requests: BTreeMap<MemberId, SnapshotRequest>,
 }
 
 /// A request of a member that lost its data.
 #[derive(Debug)]
-struct Request {
-    /// The start of that member.
+struct SnapshotRequest {
+    /// Identifies the start of that member in which it asked.
     boot: u64,
     /// The term in which it asked.
     term: u64,
     /// The entry that must be committed before a snapshot is sent.
     confirmed_by: u64,
-    /// Requests still to be ignored.
-    late: u32,
+    /// Requests still to be ignored, because they may have crossed the snapshot.
+    late_requests: u32,
 }
 
 /// The result of a request for a snapshot.
@@ -65,13 +67,13 @@ struct Request {
 pub(crate) enum SnapshotRequestResult {
     /// That member's loss was not known here.
     New,
-    /// Nothing that others should hear of.
+    /// The loss was known, or the request was ignored. There is nothing to report.
     Known,
     /// This leader stepped down: there is no quorum without the member that asked.
     SteppedDown,
 }
 
-impl Recovery {
+impl DataLossTracker {
     pub(super) fn new(config: &Config) -> Self {
         Self {
             has_served: config.has_served,
@@ -79,17 +81,18 @@ impl Recovery {
             is_replacement: false,
             boot: config.boot.max(1),
             has_met_data: false,
-            lost_in: None,
+            old_copy_found_in: None,
             published: Vec::new(),
             requests: BTreeMap::new(),
         }
     }
 
     pub(super) fn check_invariants(&self, term: u64) {
-        let is_possible = |it: &Request| it.term <= term && it.late <= LATE_REQUESTS_MAX;
+        let is_possible =
+            |it: &SnapshotRequest| it.term <= term && it.late_requests <= LATE_REQUESTS_MAX;
         assert!(
             (self.has_served || !self.is_proven)
-                && (self.has_met_data || self.lost_in.is_none())
+                && (self.has_met_data || self.old_copy_found_in.is_none())
                 && self.boot != 0
                 && self.requests.values().all(is_possible),
             "the knowledge of lost data contradicts itself in term {term}: {self:?}"
@@ -99,70 +102,74 @@ impl Recovery {
 
 impl Node {
     /// The state of this member while it lacks data that it had; `None` if it lacks nothing.
-    pub(crate) fn blank(&self) -> Option<Blank> {
+    pub(crate) fn lost_data(&self) -> Option<LostData> {
         let raft = &self.node.raft;
-        // The entries a cluster begins with are the only ones of term 1.
         let last_term = raft.raft_log.last_term();
-        let lost_in = self.recovery.lost_in.filter(|term| last_term <= *term);
-        let is_blank = self.recovery.has_served && last_term <= 1 || lost_in.is_some();
-        is_blank.then(|| Blank {
-            boot: self.recovery.boot,
+        // An old copy is complete again once it has an entry of a later leader.
+        let old_copy_found_in = self.data_loss.old_copy_found_in.filter(|term| last_term <= *term);
+        // The entries a cluster begins with are the only ones of term 1.
+        let is_emptied = self.data_loss.has_served && last_term <= 1;
+        let has_lost_data = is_emptied || old_copy_found_in.is_some();
+        has_lost_data.then(|| LostData {
+            boot: self.data_loss.boot,
             term: raft.term,
             vote: raft.vote,
             last_index: raft.raft_log.last_index(),
-            has_met_data: self.recovery.has_met_data || self.recovery.is_replacement,
-            lost_in,
+            has_met_data: self.data_loss.has_met_data || self.data_loss.is_replacement,
+            old_copy_found_in,
         })
     }
 
     /// Whether this member has lost its data for certain, and waits for a snapshot.
     pub(crate) fn awaits_data(&self) -> bool {
-        self.recovery.has_met_data && self.blank().is_some()
+        self.data_loss.has_met_data && self.lost_data().is_some()
     }
 
     /// Whether a leader that it has elected still fills its log. The first entries may be of a
     /// time in which this member was the only voter.
     pub(crate) fn is_being_refilled(&self) -> bool {
-        self.recovery.has_met_data && self.lags_behind_its_vote()
+        self.data_loss.has_met_data && self.lags_behind_its_vote()
     }
 
     /// Whether its log may end before that of its lost directory, also after a restart.
     fn may_be_half_filled(&self) -> bool {
-        let has_lost_data = self.recovery.has_met_data || self.recovery.is_replacement;
+        let has_lost_data = self.data_loss.has_met_data || self.data_loss.is_replacement;
         has_lost_data && self.lags_behind_its_vote()
     }
 
     /// Whether it has voted for another member, and has no entry of that term yet.
     fn lags_behind_its_vote(&self) -> bool {
         let raft = &self.node.raft;
-        ![0, raft.id].contains(&raft.vote) && raft.raft_log.last_term() < raft.term
+        let has_voted_for_other = raft.vote != 0 && raft.vote != raft.id;
+        has_voted_for_other && raft.raft_log.last_term() < raft.term
     }
 
-    /// This member has never served, as others say: it has nothing it could have lost.
+    /// Notes that peers say this member has never served, so that it has nothing to have lost. They
+    /// may be behind, so a proof of the contrary stands.
     pub(crate) fn note_never_served(&mut self) {
-        self.recovery.has_served = self.recovery.is_proven;
+        self.data_loss.has_served = self.data_loss.is_proven;
     }
 
-    /// This member has had another directory, as a peer has recorded.
+    /// Notes that a peer has recorded an earlier directory of this member.
     pub(crate) fn note_directory_replaced(&mut self) {
-        self.recovery.has_served = true;
-        self.recovery.is_proven = true;
-        self.recovery.is_replacement = true;
+        self.data_loss.has_served = true;
+        self.data_loss.is_proven = true;
+        self.data_loss.is_replacement = true;
     }
 
-    /// These members have served, as the applied state says.
+    /// Notes the members that have served, according to the applied state.
     pub(crate) fn note_published(&mut self, members: Vec<MemberId>) {
-        self.recovery.published = members;
+        self.data_loss.published = members;
     }
 
     /// Notes if a candidate's log says that this member has served, whatever others say. The
     /// message may be for another member, whose address this one has now.
     pub(crate) fn note_served(&mut self, from: MemberId, message: &raftpb::Message) {
         if message.receiver_has_served
-            && self.standing(from, false).check_envelope(from, message).is_ok()
+            && self.validation_context(from, false).check_envelope(from, message).is_ok()
         {
-            self.recovery.has_served = true;
-            self.recovery.is_proven = true;
+            self.data_loss.has_served = true;
+            self.data_loss.is_proven = true;
         }
     }
 
@@ -174,26 +181,32 @@ impl Node {
             && self.lacks_committed_entry(message)
             && message.term >= raft.term
             && raft.state != StateRole::Leader
-            && self.blank().is_none_or(|blank| blank.lost_in.is_some())
-            && self.standing(from, false).check_envelope(from, message).is_ok();
-        if !is_shown || self.recovery.lost_in >= Some(message.term) {
+            && self.lost_data().is_none_or(|lost_data| lost_data.old_copy_found_in.is_some())
+            && self.validation_context(from, false).check_envelope(from, message).is_ok();
+        if !is_shown || self.data_loss.old_copy_found_in >= Some(message.term) {
             return false;
         }
-        self.recovery.lost_in = Some(message.term);
-        self.recovery.has_met_data = true;
+        self.data_loss.old_copy_found_in = Some(message.term);
+        self.data_loss.has_met_data = true;
         true
     }
 
-    /// An old copy may also have another entry at that index, which a leader has replaced since.
+    /// Whether this log lacks the entry that a heartbeat commits. An old copy may be too short, or
+    /// have another entry at that index, which a leader has replaced since.
     fn lacks_committed_entry(&self, heartbeat: &raftpb::Message) -> bool {
         let log = &self.node.raft.raft_log;
+        if heartbeat.commit > log.last_index() {
+            return true;
+        }
         let is_comparable = heartbeat.commit > log.committed && heartbeat.commit_term != 0;
-        heartbeat.commit > log.last_index()
-            || is_comparable && self.term_at(heartbeat.commit) != Some(heartbeat.commit_term)
+        is_comparable && self.term_at(heartbeat.commit) != Some(heartbeat.commit_term)
     }
 
-    /// A leader that has cut the committed entry cannot name its term, and neither can etcd. If
-    /// this log is an old copy, it may have another entry there, unless that has the leader's term.
+    /// Keeps a heartbeat from committing an entry that may not be the leader's.
+    ///
+    /// A heartbeat does not name the term of the committed entry if its leader runs etcd, or has
+    /// cut that entry from its log. If this log is an old copy, it may have another entry there,
+    /// unless that has the leader's term.
     pub(crate) fn drop_unproven_commit(&self, message: &mut raftpb::Message) {
         if message.r#type() != Kind::MsgHeartbeat || message.commit_term != 0 {
             return;
@@ -203,23 +216,23 @@ impl Node {
         }
     }
 
-    /// Decides how to handle a message to this member while it is blank.
-    pub(crate) fn check_for_blank(
+    /// Decides how to handle a message to this member while it lacks its data.
+    pub(crate) fn check_while_data_is_lost(
         &mut self,
-        blank: &Blank,
+        lost_data: &LostData,
         from: MemberId,
         message: &raftpb::Message,
     ) -> Result<Handling, Misbehaviour> {
-        self.standing(from, false).check_envelope(from, message)?;
-        let (handling, has_data) = blank.check(message);
-        self.recovery.has_met_data |= has_data;
-        Ok(handling)
+        self.validation_context(from, false).check_envelope(from, message)?;
+        let check = lost_data.check(message);
+        self.data_loss.has_met_data |= check.shows_data;
+        Ok(check.handling)
     }
 
-    /// Settles the vote after a blank member has stepped a message. If that brought a snapshot,
+    /// Settles the vote after a member without data has stepped a snapshot. If raft took it,
     /// this member may have voted in its term before the loss. So it keeps a vote it knows of, or
     /// else counts as having voted for the sender, and votes for no other.
-    pub(crate) fn note_filled(&mut self, from: MemberId) {
+    pub(crate) fn note_snapshot_after_loss(&mut self, from: MemberId) {
         let raft = &mut self.node.raft;
         if raft.raft_log.unstable_snapshot().is_none() {
             return;
@@ -227,8 +240,11 @@ impl Node {
         if raft.vote == 0 {
             raft.vote = from.get();
         }
-        // The member takes only a confirmed snapshot from that term's leader.
-        self.recovery.lost_in.take_if(|term| *term == raft.term);
+        // The leader that found the old copy can complete it only by a confirmed snapshot, because
+        // this member takes no other from it.
+        if self.data_loss.old_copy_found_in == Some(raft.term) {
+            self.data_loss.old_copy_found_in = None;
+        }
     }
 
     /// Whether this member's request for a snapshot, if it has one, is older than that term.
@@ -236,8 +252,9 @@ impl Node {
         self.asked_snapshot_in < term
     }
 
-    /// Answers a heartbeat with the entries that the requested snapshot must have. The crate
-    /// acknowledges nothing while it asks, but the leader may need this member to commit them.
+    /// Returns an acknowledgement of the entries that the requested snapshot must have, in answer
+    /// to a heartbeat. The raft crate acknowledges nothing while it asks for a snapshot, but the
+    /// leader may need this member to commit those entries before it can take one.
     pub(crate) fn acknowledge_requested(
         &self,
         from: MemberId,
@@ -250,7 +267,7 @@ impl Node {
             && index <= raft.raft_log.persisted
             && (from.get(), message.term) == (raft.leader_id, raft.term)
             && self.term_at(index) == Some(raft.term)
-            && self.blank().is_none();
+            && self.lost_data().is_none();
         is_due.then(|| raftpb::Message {
             r#type: Kind::MsgAppResp as i32,
             to: raft.leader_id,
@@ -261,13 +278,13 @@ impl Node {
         })
     }
 
-    /// A member that lost its data asks this leader for a snapshot.
-    pub(crate) fn handle_request(
+    /// Handles the request for a snapshot of a member that lost its data.
+    pub(crate) fn handle_snapshot_request(
         &mut self,
         from: MemberId,
         message: &raftpb::Message,
     ) -> Result<SnapshotRequestResult, Misbehaviour> {
-        self.standing(from, false).check_envelope(from, message)?;
+        self.validation_context(from, false).check_envelope(from, message)?;
         let raft = &self.node.raft;
         let boot = message.blank_boot;
         let term = raft.term;
@@ -276,12 +293,14 @@ impl Node {
             return Ok(SnapshotRequestResult::Known);
         }
         if !self.has_quorum_without(from) {
-            // One of two: the other one's vote makes a new beginning, and what it acknowledged
-            // before is counted no longer.
+            // With two voters, no confirming entry could be committed. A new election helps: that
+            // member may vote for this one, which then forgets its earlier acknowledgements.
             self.step_down();
             return Ok(SnapshotRequestResult::SteppedDown);
         }
-        let known = self.recovery.requests.get(&from);
+        // A confirmation holds only for one boot and term: after a restart the member may have lost
+        // its data again, and in between two terms another member may have led.
+        let known = self.data_loss.requests.get(&from);
         if let Some(known) = known.filter(|known| (known.boot, known.term) == (boot, term)) {
             if known.confirmed_by <= self.committed().get() {
                 self.send_confirmed(from);
@@ -290,8 +309,8 @@ impl Node {
         }
         let is_new = known.is_none_or(|known| known.boot != boot);
         if let Some(confirmed_by) = self.append_confirmation() {
-            let request = Request { boot, term, confirmed_by, late: 0 };
-            self.recovery.requests.insert(from, request);
+            let request = SnapshotRequest { boot, term, confirmed_by, late_requests: 0 };
+            self.data_loss.requests.insert(from, request);
         }
         Ok(if is_new { SnapshotRequestResult::New } else { SnapshotRequestResult::Known })
     }
@@ -299,7 +318,7 @@ impl Node {
     /// Whether `member` asked for a snapshot and does not have it yet: what it acknowledged before
     /// says nothing about what it has.
     pub(super) fn lacks_data(&self, member: u64, matched: u64) -> bool {
-        let request = self.recovery.requests.get(&MemberId(member));
+        let request = self.data_loss.requests.get(&MemberId(member));
         request.is_some_and(|it| it.term == self.node.raft.term && matched < it.confirmed_by)
     }
 
@@ -316,15 +335,15 @@ impl Node {
 
     /// Sends a snapshot that has the confirming entry, unless one is under way.
     fn send_confirmed(&mut self, to: MemberId) {
-        let Some(request) = self.recovery.requests.get_mut(&to) else { return };
+        let Some(request) = self.data_loss.requests.get_mut(&to) else { return };
         let index = request.confirmed_by.max(1);
         let Some(progress) = self.node.raft.prs().get(to.get()) else { return };
         if progress.state == ProgressState::Snapshot {
-            request.late = LATE_REQUESTS_MAX;
+            request.late_requests = LATE_REQUESTS_MAX;
             return;
         }
-        if request.late > 0 {
-            request.late -= 1;
+        if request.late_requests > 0 {
+            request.late_requests -= 1;
             return;
         }
         self.call(|node| {
@@ -337,12 +356,13 @@ impl Node {
         });
     }
 
-    /// Marks what leaves: snapshots with the start they were confirmed for, and requests for votes
-    /// with whether a member without data may grant them.
+    /// Adds to outgoing messages what a member without data needs to know: the boot for which a
+    /// snapshot is confirmed, and whether it may grant a vote.
     pub(super) fn annotate(&self, messages: &mut [raftpb::Message]) {
-        let asks = messages.iter().any(asks_vote);
-        let is_needed = asks && self.is_in_every_quorum() && !self.may_be_half_filled();
-        let published = if asks { self.published() } else { Vec::new() };
+        let is_campaign = messages.iter().any(asks_vote);
+        // A member that is in every quorum has every committed entry, unless it lost them itself.
+        let is_needed = is_campaign && self.is_in_every_quorum() && !self.may_be_half_filled();
+        let published = if is_campaign { self.published() } else { Vec::new() };
         for message in messages {
             if asks_vote(message) {
                 message.in_every_quorum = is_needed;
@@ -353,10 +373,12 @@ impl Node {
         }
     }
 
+    /// Returns the boot of its receiver for which a snapshot is confirmed; 0 if there is none.
     fn confirmed_boot(&self, snapshot: &raftpb::Message) -> u64 {
         let index = snapshot_index(snapshot);
-        let request = self.recovery.requests.get(&MemberId(snapshot.to));
-        let is_confirmed = |it: &&Request| it.term == snapshot.term && it.confirmed_by <= index;
+        let request = self.data_loss.requests.get(&MemberId(snapshot.to));
+        let is_confirmed =
+            |it: &&SnapshotRequest| it.term == snapshot.term && it.confirmed_by <= index;
         request.filter(is_confirmed).map_or(0, |request| request.boot)
     }
 
@@ -364,7 +386,7 @@ impl Node {
     fn is_in_every_quorum(&self) -> bool {
         let applied = self.applied().get();
         let own = self.node.raft.id;
-        self.blank().is_none()
+        self.lost_data().is_none()
             && !self.has_quorum_without(MemberId(own))
             && !self.node.store().after(applied).any(|entry| may_make_dispensable(entry, own))
     }
@@ -374,7 +396,7 @@ impl Node {
     fn published(&self) -> Vec<MemberId> {
         let entries = self.node.store().after(self.applied().get());
         let recent = entries.filter_map(|entry| published_member(&entry.data)).map(MemberId);
-        self.recovery.published.iter().copied().chain(recent).collect()
+        self.data_loss.published.iter().copied().chain(recent).collect()
     }
 
     fn has_quorum_without(&self, member: MemberId) -> bool {

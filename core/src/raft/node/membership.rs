@@ -24,7 +24,7 @@ use crate::storage::{Entry, EntryKind};
 
 /// The effect of a membership change on this member.
 #[derive(Default)]
-pub(crate) struct Effect {
+pub(crate) struct ChangeEffect {
     /// Whether it was removed.
     pub(crate) is_removed: bool,
     /// Why it gave up leadership, if it did; empty if it did not.
@@ -37,12 +37,13 @@ impl Node {
         encode_conf_state(&self.node.raft.prs().conf().to_conf_state())
     }
 
-    /// Whether a leader's message would give a member without any a membership in which it may
-    /// take itself for the only voter, and lead a cluster of its own:
-    /// - Only some of the entries that add the founders, which alone have term 1.
-    /// - Any membership from before the leader's term, if the member has elected that leader. It
-    ///   may be an emptied founder, which gets the log of the time in which it was alone.
-    pub(super) fn commits_too_little(&self, message: &eraftpb::Message) -> bool {
+    /// Whether this member must ignore the commit index of a leader's message, because it has
+    /// committed nothing yet and would stop at an early membership. In that one it might be the
+    /// only voter, and would then lead a cluster of its own. There are two cases:
+    /// - The index covers only some of the entries that add the founders, which alone have term 1.
+    /// - The index is from before the leader's term, and this member has voted for that leader. It
+    ///   may be a founder that lost its data, and now gets the log of the time when it was alone.
+    pub(super) fn commits_early_membership(&self, message: &eraftpb::Message) -> bool {
         let log = &self.node.raft.raft_log;
         let commit = match message.get_msg_type() {
             _ if log.committed > 0 => return false,
@@ -55,11 +56,12 @@ impl Node {
         // A full log takes no more entries until some are applied.
         let awaits_term = self.node.raft.vote == message.from && !self.is_full();
         let term_min = if awaits_term { message.term } else { 2 };
-        let is_of_leader = |index: u64| {
+        let is_late_enough = |index: u64| {
             log.term(index).is_ok_and(|term| term >= term_min)
                 || message.entries.iter().any(|it| it.index == index && it.term >= term_min)
         };
-        !is_of_leader(commit) && !is_of_leader(commit.saturating_add(1))
+        // If the next entry is late enough, the index covers all the earlier ones.
+        !is_late_enough(commit) && !is_late_enough(commit.saturating_add(1))
     }
 
     /// Whether `member` is in the cluster.
@@ -155,25 +157,25 @@ impl Node {
     }
 
     /// Applies the membership change at `index`, if `State` has accepted it.
-    pub(crate) fn handle_changed(&mut self, index: LogIndex, is_accepted: bool) -> Effect {
+    pub(crate) fn handle_changed(&mut self, index: LogIndex, is_accepted: bool) -> ChangeEffect {
         // A snapshot that was installed meanwhile contains the resulting membership.
-        let Some(entry) = self.handed_out.remove(&index) else { return Effect::default() };
-        // So does one that is not taken out yet: the crate has its members from its arrival on.
+        let Some(entry) = self.handed_out.remove(&index) else { return ChangeEffect::default() };
+        // So does one that has only arrived: the raft crate adopts its members at once.
         if self.node.snap().is_some() {
-            return Effect::default();
+            return ChangeEffect::default();
         }
         let change = is_accepted.then(|| confchange::parse_change(&entry)).flatten();
-        let effect = change.map_or_else(Effect::default, |change| self.apply_change(&change));
+        let effect = change.map_or_else(ChangeEffect::default, |change| self.apply_change(&change));
         self.history.note(index, self.conf_state());
         effect
     }
 
-    /// Applies a change. All members alike refuse one that raft does not allow; it changes nothing.
-    fn apply_change(&mut self, change: &eraftpb::ConfChangeV2) -> Effect {
+    /// Applies a change. One that raft does not allow has no effect, on all members alike.
+    fn apply_change(&mut self, change: &eraftpb::ConfChangeV2) -> ChangeEffect {
         let is_member = |node: &RawNode<Log>| node.raft.prs().get(node.raft.id).is_some();
         let was_member = is_member(&self.node);
         let _ = self.call(|node| node.apply_conf_change(change));
-        let mut effect = Effect::default();
+        let mut effect = ChangeEffect::default();
         let raft = &self.node.raft;
         // The crate would look for the leader among the members at its next commit, and panic.
         if raft.state == StateRole::Leader && !raft.promotable() {
@@ -192,21 +194,23 @@ impl Node {
             return Followers::default();
         }
         let last = raft.raft_log.last_index();
-        let mut members: Vec<(MemberId, bool, bool)> = raft
-            .prs()
-            .iter()
-            .map(|(&id, progress)| {
-                let is_self = id == raft.id;
-                let matches = u128::from(progress.matched) * 10 >= u128::from(last) * 9;
-                let is_in_sync = is_self || matches && !self.lacks_data(id, progress.matched);
-                (MemberId(id), is_self || is_heard(MemberId(id)), is_in_sync)
-            })
-            .collect();
-        members.sort_unstable();
-        let pick = |is_wanted: fn(&(MemberId, bool, bool)) -> bool| {
-            members.iter().filter(|member| is_wanted(member)).map(|member| member.0).collect()
-        };
-        Followers { active: pick(|member| member.1), in_sync: pick(|member| member.2) }
+        let mut followers = Followers::default();
+        for (&id, progress) in raft.prs().iter() {
+            let member = MemberId(id);
+            let is_self = id == raft.id;
+            if is_self || is_heard(member) {
+                followers.active.push(member);
+            }
+            // As in etcd, a learner may be promoted once it has nine tenths of the log.
+            let has_caught_up = u128::from(progress.matched) * 10 >= u128::from(last) * 9;
+            if is_self || (has_caught_up && !self.lacks_data(id, progress.matched)) {
+                followers.in_sync.push(member);
+            }
+        }
+        // The raft crate keeps its members in hash order.
+        followers.active.sort_unstable();
+        followers.in_sync.sort_unstable();
+        followers
     }
 }
 

@@ -9,10 +9,10 @@
 //! two readies, as they are here. Proposals are stepped in one message, and `order_messages` merges
 //! appends, with that comparison.
 
+mod divergence;
 mod invariants;
 mod lost_data;
 mod membership;
-mod parted_logs;
 mod snapshots;
 
 use alloc::collections::BTreeMap;
@@ -24,14 +24,14 @@ use ::raft::{RawNode, Ready, StateRole};
 use bytes::Bytes;
 use quorate_proto::raftpb;
 
-use self::lost_data::Recovery;
+use self::lost_data::DataLossTracker;
 pub(crate) use self::lost_data::SnapshotRequestResult;
 use self::membership::has_change;
 pub(crate) use self::snapshots::CutRule;
 use super::confchange::{self, ConfHistory};
 use super::election_timeout::ElectionTimeouts;
 use super::invariants::WrittenLog;
-use super::log::{Log, Point};
+use super::log::{EntryId, Log};
 use super::message::{
     ValidationContext, encode_message, export_entry, export_hard_state, export_snapshot,
     import_entry, order_messages, skip_committed,
@@ -70,7 +70,7 @@ pub(crate) struct Node {
     campaigned_at: Option<(u64, u64)>,
     /// The leader that this member last forgot.
     forgotten_leader: Option<MemberId>,
-    recovery: Recovery,
+    data_loss: DataLossTracker,
     /// Followers that got a snapshot and have not caught up yet, and the last entry that each has.
     receivers: BTreeMap<u64, u64>,
     /// Term and index of this member's last acknowledgement of an append.
@@ -79,7 +79,7 @@ pub(crate) struct Node {
 
 /// Everything a member must do now, from one `Ready` of the crate.
 #[derive(Default)]
-pub(crate) struct Work {
+pub(crate) struct ReadyWork {
     /// The crate's number for it, to be reported once it is persisted.
     pub(crate) ready: u64,
     pub(crate) hard_state: Option<HardState>,
@@ -92,7 +92,7 @@ pub(crate) struct Work {
     pub(crate) reads: Vec<(Vec<u8>, LogIndex)>,
 }
 
-impl Work {
+impl ReadyWork {
     /// Whether there is anything to persist.
     pub(crate) fn has_batch(&self) -> bool {
         self.hard_state.is_some() || !self.entries.is_empty() || self.snapshot.is_some()
@@ -116,7 +116,7 @@ impl Node {
         let start = load_log(stored, log, config.member)?;
         let history = ConfHistory::open(&start.metadata, stored, &start.entries);
         let entries = start.entries.iter().map(import_entry).collect();
-        let point = Point { index: start.metadata.index.get(), term: start.metadata.term.get() };
+        let point = EntryId { index: start.metadata.index.get(), term: start.metadata.term.get() };
         let conf = if stored.index.get() == 0 {
             eraftpb::ConfState::default()
         } else {
@@ -145,10 +145,11 @@ impl Node {
             handed_out: BTreeMap::new(),
             campaigned_at: None,
             forgotten_leader: None,
-            recovery: Recovery::new(config),
+            data_loss: DataLossTracker::new(config),
             receivers: BTreeMap::new(),
             acknowledged: (0, 0),
         };
+        // The crate has drawn a random election timeout, which this replaces.
         this.call(|_| ());
         this.node.mut_store().note_applied(stored.index.get());
         if is_fresh && !config.bootstrap.is_empty() {
@@ -282,6 +283,7 @@ impl Node {
         if is_leader && raft.pending_read_count() + self.early_reads.len() >= READS_MAX {
             return;
         }
+        // Until then, a new leader's commit index may be below what its predecessor committed.
         if is_leader && !raft.commit_to_current_term() {
             self.early_reads.push(message);
             return;
@@ -311,8 +313,8 @@ impl Node {
         message: raftpb::Message,
         may_campaign: bool,
     ) -> Result<(), Misbehaviour> {
-        let standing = self.standing(from, may_campaign);
-        let Some(mut message) = standing.parse(from, message)? else { return Ok(()) };
+        let context = self.validation_context(from, may_campaign);
+        let Some(mut message) = context.parse(from, message)? else { return Ok(()) };
         if message.get_msg_type() == MessageType::MsgReadIndex {
             self.step_read(message);
             return Ok(());
@@ -322,19 +324,19 @@ impl Node {
             return Ok(());
         }
         skip_committed(&mut message, self.committed());
-        if self.commits_too_little(&message) {
+        if self.commits_early_membership(&message) {
             message.commit = 0;
         }
-        let fills_blank =
-            message.get_msg_type() == MessageType::MsgSnapshot && self.blank().is_some();
+        let replaces_lost_data =
+            message.get_msg_type() == MessageType::MsgSnapshot && self.lost_data().is_some();
         let is_empty =
             message.get_msg_type() == MessageType::MsgAppend && message.entries.is_empty();
         let committed = self.committed();
         let queued = self.node.raft.msgs.len();
         let stepped = self.call(|node| node.step(message));
-        self.spare_acknowledgement(queued, is_empty && self.committed() > committed);
-        if fills_blank {
-            self.note_filled(from);
+        self.drop_repeated_acknowledgement(queued, is_empty && self.committed() > committed);
+        if replaces_lost_data {
+            self.note_snapshot_after_loss(from);
         }
         match stepped {
             Err(::raft::Error::StepPeerNotFound) => Err(Misbehaviour::Stranger),
@@ -343,23 +345,26 @@ impl Node {
         }
     }
 
-    /// Drops the answer to an append that only told of a commit, if it repeats the last one: under
-    /// light load these are a quarter of all messages. If that one was lost, the leader asks again
-    /// after its next heartbeat, then without a new commit.
-    fn spare_acknowledgement(&mut self, queued_before: usize, is_commit_only: bool) {
+    /// Drops the answer to an append that only raised the commit index, if it repeats the previous
+    /// answer. Under light load these are a quarter of all messages. If the previous answer was
+    /// lost, the leader sends another append after its next heartbeat. That one brings no new
+    /// commit index, so it is answered.
+    fn drop_repeated_acknowledgement(&mut self, queued_before: usize, is_commit_only: bool) {
         let queue = &mut self.node.raft.msgs;
         if let [answer] = &queue[queued_before..]
             && answer.get_msg_type() == MessageType::MsgAppendResponse
             && !answer.reject
         {
             let this = (answer.term, answer.index);
-            if core::mem::replace(&mut self.acknowledged, this) == this && is_commit_only {
+            let is_repeated = self.acknowledged == this;
+            self.acknowledged = this;
+            if is_repeated && is_commit_only {
                 queue.pop();
             }
         }
     }
 
-    fn standing(&self, from: MemberId, may_campaign: bool) -> ValidationContext {
+    fn validation_context(&self, from: MemberId, may_campaign: bool) -> ValidationContext {
         let raft = &self.node.raft;
         ValidationContext {
             id: raft.id,
@@ -389,6 +394,8 @@ impl Node {
         let raft = &self.node.raft;
         let is_new_campaign = !was_leader && raft.promotable() && raft.election_elapsed == 0;
         if is_new_campaign {
+            // A pre-vote does not raise the term. Without a new timeout for each campaign, two
+            // members with equal timeouts would collide again and again.
             self.election_timeouts.note_campaign();
             self.call(|_| ());
         }
@@ -401,7 +408,7 @@ impl Node {
         raft.election_elapsed = (raft.election_elapsed + 1).min(raft.election_timeout());
     }
 
-    /// Has a follower know no leader, until it hears from one.
+    /// Makes a follower forget its leader, until it hears from one again.
     pub(crate) fn forget_leader(&mut self) {
         self.forgotten_leader = self.role().leader.or(self.forgotten_leader);
         self.node.raft.leader_id = 0;
@@ -448,8 +455,8 @@ impl Node {
         true
     }
 
-    /// The most up-to-date active voter. The crate forgets who is active at the very tick at which
-    /// a handover fails, so `has_answered` counts, too.
+    /// Returns the most up-to-date active voter. The crate resets its record of who is active at
+    /// the very tick at which a handover fails, so `has_answered` counts, too.
     pub(crate) fn successor(&self, has_answered: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let raft = &self.node.raft;
         let voters = raft.prs().conf().voters();
@@ -479,11 +486,12 @@ impl Node {
         });
     }
 
-    /// Asks the leader for a snapshot of what this member has already. The crate repeats the
+    /// Asks the leader for a snapshot that covers this member's log. The crate repeats the
     /// request until the snapshot is here, but under a new leader it has to be started again.
     pub(crate) fn ask_snapshot(&mut self) {
         let term = self.node.raft.term;
-        if core::mem::replace(&mut self.asked_snapshot_in, term) != term {
+        if self.asked_snapshot_in != term {
+            self.asked_snapshot_in = term;
             self.node.raft.pending_request_snapshot = 0;
         }
         // Refused without a leader, and until its first entry is here: tried again at each tick.
@@ -496,7 +504,10 @@ impl Node {
     }
 
     /// Takes out the work to do, with at most `commits_max` committed entries.
-    pub(crate) fn take_work(&mut self, commits_max: usize) -> Result<Option<Work>, StorageFault> {
+    pub(crate) fn take_work(
+        &mut self,
+        commits_max: usize,
+    ) -> Result<Option<ReadyWork>, StorageFault> {
         self.step_early_reads();
         if !self.node.has_ready() {
             return Ok(None);
@@ -514,19 +525,20 @@ impl Node {
     }
 
     /// Converts a `Ready`, and adds its entries to the log, where the crate reads them.
-    fn read_ready(&mut self, ready: &mut Ready) -> Work {
+    fn read_ready(&mut self, ready: &mut Ready) -> ReadyWork {
         let state = export_hard_state(&self.node.raft.hard_state());
         let before = self.written;
         let committed: Vec<Entry> =
             ready.take_committed_entries().iter().map(export_entry).collect();
-        // A removed member may stop for good as soon as it hears of that: the others must not
-        // forget the removal, or they wait for its vote for ever.
+        // The commit of a membership change is written at once. A removed member may stop for good
+        // as soon as it hears of it. If the others forgot it, they would wait for its vote for
+        // ever.
         let changes = committed.iter().filter(|entry| entry.kind != EntryKind::Normal);
         let last_change = changes.map(|entry| entry.index).next_back();
-        let settles_change = last_change > Some(before.commit);
+        let commits_change = last_change > Some(before.commit);
         // A new commit index alone is not worth a write: it goes with the next batch, and a member
         // that forgets it learns it again.
-        if ready.must_sync() || settles_change {
+        if ready.must_sync() || commits_change {
             self.written = state;
         }
         let snapshot = (!ready.snapshot().is_empty()).then(|| export_snapshot(ready.snapshot()));
@@ -537,11 +549,11 @@ impl Node {
         let encode = |message| encode_message(message, term);
         let encoded = messages.into_iter().filter_map(encode).collect();
         let reads = ready.take_read_states().into_iter();
-        let mut work = Work {
+        let mut work = ReadyWork {
             ready: ready.number(),
             hard_state: (self.written != before).then_some(self.written),
             delays_messages: (state.term, state.vote) != (before.term, before.vote)
-                || settles_change,
+                || commits_change,
             entries: accepted.iter().map(export_entry).collect(),
             snapshot,
             messages: order_messages(encoded, limits::APPEND_BYTES_MAX as usize),
@@ -549,7 +561,7 @@ impl Node {
             reads: reads.map(|read| (read.request_ctx, LogIndex(read.index))).collect(),
         };
         if let Some(metadata) = &work.snapshot {
-            let point = Point { index: metadata.index.get(), term: metadata.term.get() };
+            let point = EntryId { index: metadata.index.get(), term: metadata.term.get() };
             self.node.mut_store().restart(point);
             self.history.restart(metadata);
             self.handed_out.retain(|index, _| *index > metadata.index);

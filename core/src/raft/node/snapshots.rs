@@ -1,5 +1,8 @@
 //! The beginning of the log: where it is cut, and snapshots for the followers that are behind it.
 //!
+//! To "cut" the log is to compact it: entries that the store has are removed from its beginning.
+//! Some are kept for followers that lag, but fewer if they are "shared": all members have them.
+//!
 //! A large snapshot takes minutes. The entries after it stay until its receiver has them, or it
 //! would need the next snapshot at once, and so on for as long as clients write.
 
@@ -16,11 +19,12 @@ use crate::storage::SnapshotMetadata;
 /// For receivers of snapshots, the log may grow to this multiple of its usual maximum.
 const HELD_FACTOR: u64 = 8;
 
-/// Limits for the part of the log that is kept behind the durable point.
+/// How much of the log is kept although the store has it durably.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CutRule {
     pub(crate) entries_kept: u64,
     pub(crate) bytes_max: u64,
+    /// The most bytes that are kept if all members have the entries to be cut.
     pub(crate) shared_bytes_max: u64,
     /// The last entry that all members have, as the leader has told this follower.
     pub(crate) shared: u64,
@@ -107,20 +111,22 @@ impl Node {
         within(rule.bytes_max).max(shared.min(within(rule.shared_bytes_max)))
     }
 
-    /// Cuts the log behind the durable point. Returns its new start, if that moved.
-    pub(crate) fn cut(&mut self, stored: LogIndex, config: &CutRule) -> Option<SnapshotMetadata> {
-        // A snapshot that has arrived replaces the log, and has made changes of members go unnoted.
+    /// Cuts the log at or before `stored`, which the store has durably. Returns its new start, if
+    /// that moved.
+    pub(crate) fn cut(&mut self, stored: LogIndex, rule: &CutRule) -> Option<SnapshotMetadata> {
+        // A snapshot that has arrived will replace the log. Since its arrival, `history` has not
+        // recorded membership changes, so it could name the wrong members for the cut.
         if self.node.snap().is_some() {
             return None;
         }
-        let wanted = self.cut_point(stored, config);
-        let wanted = self.needed_after(wanted, config);
-        let window = self.node.store();
+        let wanted = self.cut_point(stored, rule);
+        let wanted = self.needed_after(wanted, rule);
+        let log = self.node.store();
         let (index, conf_state) = self.history.known_at(wanted)?;
-        if index <= window.start().index {
+        if index <= log.start().index {
             return None;
         }
-        let term = Term(window.term_at(index)?);
+        let term = Term(log.term_at(index)?);
         let metadata =
             SnapshotMetadata { index: LogIndex(index), term, conf_state: conf_state.clone() };
         self.node.mut_store().cut(index);
@@ -139,13 +145,13 @@ impl Node {
     fn needed_after(&mut self, wanted: u64, rule: &CutRule) -> u64 {
         self.note_receivers();
         let raft = &self.node.raft;
-        let window = self.node.store();
+        let log = self.node.store();
         let may_hold = raft.state == StateRole::Leader
-            && window.bytes() <= rule.bytes_max.saturating_mul(HELD_FACTOR);
-        self.receivers.retain(|id, has| {
+            && log.bytes() <= rule.bytes_max.saturating_mul(HELD_FACTOR);
+        self.receivers.retain(|id, last_held| {
             let Some(progress) = raft.prs().get(*id).filter(|_| may_hold) else { return false };
-            *has = progress.matched.max(*has);
-            *has >= window.start().index && progress.matched < wanted
+            *last_held = progress.matched.max(*last_held);
+            *last_held >= log.start().index && progress.matched < wanted
         });
         self.receivers.values().copied().fold(wanted, u64::min)
     }

@@ -23,7 +23,7 @@ const EXPECTED: &[&str] = &[
     "state.read_queue.retries",
     "replica.barriers.asked",
     "replica.node.election_timeouts.campaign",
-    "replica.parted_logs.questions.asked",
+    "replica.divergence.queries.sent",
     "replica.unsynced.delaying_number",
     "replica.unsynced.emitted",
     // IDs of one run must not be those of another.
@@ -69,7 +69,7 @@ const EXPECTED: &[&str] = &[
     "state.single_member",
     "view.facts.is_single_member",
     // Back-offs outlast their causes. The scripts show that they have no effect after a long calm.
-    "replica.lag.rest",
+    "replica.lag.backoff",
     "replica.priorities.failures",
     // These name a term or an entry of the past, in which the twin did not run.
     "replica.lag.persisted",
@@ -84,9 +84,9 @@ const EXPECTED: &[&str] = &[
     // Only the running replica has seen that it or a follower had lost data.
     "replica.waiting",
     "replica.node.receivers",
-    "replica.node.recovery.has_met_data",
-    "replica.node.recovery.lost_in",
-    "replica.node.recovery.requests",
+    "replica.node.data_loss.has_met_data",
+    "replica.node.data_loss.old_copy_found_in",
+    "replica.node.data_loss.requests",
     // The twin starts from the store's newest entry, and from the log's last cut that is synced.
     "replica.stored",
     "replica.backlog.unstored",
