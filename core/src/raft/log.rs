@@ -24,8 +24,11 @@ pub(crate) struct Log {
     applied: u64,
     unapplied_bytes: u64,
     initial: RaftState,
+    /// The metadata of the snapshot that may be sent to followers.
     snapshot: Option<Snapshot>,
+    /// Whether raft has asked for a snapshot in vain. It asks through a shared reference.
     snapshot_wanted: Cell<bool>,
+    /// The most committed entries that raft gets from one read.
     commits_max: usize,
     /// Whether followers get a snapshot in place of the first entry.
     pub(crate) withholds_first: bool,
@@ -249,10 +252,12 @@ impl Log {
         );
     }
 
+    /// Returns the position of the entry `index` in `entries`, which may be beyond their end.
     fn position(&self, index: u64) -> Option<usize> {
         usize::try_from(index.checked_sub(self.start.index + 1)?).ok()
     }
 
+    /// Returns how many of `entries` have an index up to `index`.
     fn offset(&self, index: u64) -> usize {
         (index.saturating_sub(self.start.index) as usize).min(self.entries.len())
     }
@@ -283,20 +288,23 @@ impl Storage for Log {
         max_size: impl Into<Option<u64>>,
         context: GetEntriesContext,
     ) -> Result<Vec<Entry>> {
-        // Reads that may be answered later are for followers.
-        let is_withheld = self.withholds_first && low == 1 && context.can_async();
+        // The crate allows a later answer only when it reads entries to send them to a follower.
+        // All its other reads are of committed entries, to be applied here.
+        let is_for_follower = context.can_async();
+        // Told that the entry is compacted, raft sends a snapshot in its place.
+        let is_withheld = self.withholds_first && low == 1 && is_for_follower;
         if low <= self.start.index || is_withheld {
             return Err(StorageError::Compacted.into());
         }
         if high > self.last_index() + 1 {
             return Err(StorageError::Unavailable.into());
         }
-        // Only reads for followers may be answered later; all others read committed entries here.
-        let most = if context.can_async() { usize::MAX } else { self.commits_max };
+        let most = if is_for_follower { usize::MAX } else { self.commits_max };
         let room = max_size.into().unwrap_or(u64::MAX);
         let mut taken = 0;
         let range = self.entries.range(self.offset(low - 1)..self.offset(high - 1));
         let fitting = range.take_while(|entry| {
+            // An entry that is larger than the limit would otherwise never be read.
             let is_first = taken == 0;
             taken += size(entry);
             is_first || taken <= room

@@ -35,13 +35,15 @@ pub(crate) fn crate_config(config: &Config, applied: LogIndex) -> RaftConfig {
     }
 }
 
-/// Returns the second-to-last membership change in the log. It is committed, or the last would not
-/// have been proposed. A member that did not know could stand for election in a membership two
-/// changes old, whose quorums need not overlap with the current ones.
+/// Returns the last membership change that the log itself proves to be committed, or 0.
+///
+/// That is the second-to-last one, or the last would not have been proposed. A member that did not
+/// know this could stand for election in a membership two changes old, whose quorums need not
+/// overlap with the current ones.
 ///
 /// The entries that add the founders count all together or not at all. A part of them is a
 /// membership that never existed, in which a minority of the founders would be a quorum.
-fn settled_change(entries: &[Entry]) -> LogIndex {
+fn last_committed_change(entries: &[Entry]) -> LogIndex {
     let adds_founder = |entry: &&Entry| entry.term <= Term(1);
     if entries.last().is_none_or(|last| adds_founder(&last)) {
         // A power failure may have cut off further founders.
@@ -75,6 +77,8 @@ pub(crate) fn load_log(
         if log.hard_state.commit > stored.index {
             return fault("the log ends before what was committed");
         }
+        // The store is ahead, as after a crash in the installation of a snapshot. It has the effect
+        // of all these entries, so the log starts over where the store ends.
         log.metadata = stored.clone();
         log.entries.clear();
         last = stored.index;
@@ -84,11 +88,12 @@ pub(crate) fn load_log(
         return fault("the log ends before what was committed");
     }
     // The commit index is written with a later batch, so the store may be ahead of it.
-    let known = stored.index.max(settled_change(&log.entries));
+    let known = stored.index.max(last_committed_change(&log.entries));
     log.hard_state.commit = log.hard_state.commit.max(known);
     if log.hard_state.term < term {
-        // A snapshot was installed in the store, but the log does not know of it. That term has its
-        // leader; this member may have voted in it before it lost its data.
+        // A snapshot was installed in the store, but the log does not know of it. This member may
+        // have voted in that term before it lost its data. A vote for itself keeps it from voting
+        // a second time.
         log.hard_state.term = term;
         log.hard_state.vote = own.get();
     }
@@ -134,7 +139,7 @@ mod tests {
         let kinds = [ConfChange, ConfChange, ConfChange, Normal, ConfChange, ConfChange];
         let mut entries = log(&kinds, 0).entries;
         entries[..3].iter_mut().for_each(|entry| entry.term = Term(1));
-        let settled = (0..=6).map(|length| settled_change(&entries[..length]).get());
+        let settled = (0..=6).map(|length| last_committed_change(&entries[..length]).get());
         assert_eq!(Vec::from_iter(settled), [0, 0, 0, 0, 3, 3, 5]);
     }
 }

@@ -3,7 +3,7 @@
 use super::Kind;
 use crate::time::Duration;
 
-/// The time for which trouble counts as short: a client loses less by waiting than by losing a
+/// The time for which a fault counts as short: a client loses less by waiting than by losing a
 /// stream. It covers a fault of 12 s, and the repair of the members' connections.
 pub(super) const SHORT_TROUBLE_MAX: Duration = Duration::from_secs(16);
 /// The silence after which a gateway moves a client. New calls then succeed within 2 s.
@@ -83,7 +83,7 @@ impl Price {
         }
     }
 
-    /// The duration of trouble from which staying costs the client more than this price.
+    /// How long a member may fail to serve before waiting costs the client more than this price.
     pub const fn trouble_max(self, is_waiting_for_answer: bool) -> Duration {
         match (self, is_waiting_for_answer) {
             (Self::Nothing, _) => SILENCE_MAX,

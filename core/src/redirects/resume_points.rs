@@ -16,8 +16,15 @@ const ALL_WATCHES: i64 = -1;
 #[derive(Debug, Default)]
 pub struct ResumePoints {
     by_watch: BTreeMap<i64, Revision>,
-    /// A compaction, and the watch before which none is behind it. Each is thus checked once.
-    checked: (Revision, i64),
+    checked: ScanPosition,
+}
+
+/// How far the watches have been compared with a compaction, so that each is compared only once.
+#[derive(Debug, Default)]
+struct ScanPosition {
+    compacted: Revision,
+    /// No watch with a lower ID is behind that compaction.
+    next_watch: i64,
 }
 
 impl ResumePoints {
@@ -46,9 +53,11 @@ impl ResumePoints {
 
     /// Whether a watch could not resume after this compaction.
     pub fn is_any_behind(&mut self, compacted: Revision) -> bool {
-        let first = if self.checked.0 == compacted { self.checked.1 } else { i64::MIN };
+        let is_known = self.checked.compacted == compacted;
+        let first = if is_known { self.checked.next_watch } else { i64::MIN };
         let behind = self.by_watch.range(first..).find(|(_, point)| **point < compacted);
-        self.checked = (compacted, behind.map_or(i64::MAX, |(watch, _)| *watch));
+        let next_watch = behind.map_or(i64::MAX, |(watch, _)| *watch);
+        self.checked = ScanPosition { compacted, next_watch };
         behind.is_some()
     }
 }

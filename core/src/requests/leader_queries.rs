@@ -20,6 +20,7 @@ const RETRY: Duration = Duration::from_millis(500);
 struct LeaderQuery {
     token: Token,
     question: Question,
+    /// `None` until it is sent to the present leader.
     asked_at: Option<Time>,
     deadline: Time,
 }
@@ -28,7 +29,8 @@ struct LeaderQuery {
 #[derive(Debug)]
 pub(crate) struct LeaderQueries {
     asked: BTreeMap<u64, LeaderQuery>,
-    ids: u64,
+    /// The ID of the newest query.
+    last_id: u64,
     timeout: Duration,
 }
 
@@ -37,8 +39,8 @@ impl LeaderQueries {
     /// another member or an earlier run matches no query.
     pub(crate) fn new(config: &Config) -> Self {
         // The highest bit is clear, so that counting never overflows.
-        let ids = mix(mix(config.member.get()) ^ config.boot) >> 1;
-        Self { asked: BTreeMap::new(), ids, timeout: config.request_timeout() }
+        let last_id = mix(mix(config.member.get()) ^ config.boot) >> 1;
+        Self { asked: BTreeMap::new(), last_id, timeout: config.request_timeout() }
     }
 
     /// Adds a client's query; it leaves with the next [`poll_due`](Self::poll_due).
@@ -51,9 +53,9 @@ impl LeaderQueries {
         if self.asked.len() >= PENDING_REQUESTS_MAX {
             return Err(Refusal::RequestTooManyRequests);
         }
-        self.ids += 1;
+        self.last_id += 1;
         let deadline = now + self.timeout;
-        self.asked.insert(self.ids, LeaderQuery { token, question, asked_at: None, deadline });
+        self.asked.insert(self.last_id, LeaderQuery { token, question, asked_at: None, deadline });
         Ok(())
     }
 
@@ -118,7 +120,7 @@ impl LeaderQueries {
     ) {
         assert!(self.len() <= PENDING_REQUESTS_MAX, "{} queries wait for the leader", self.len());
         for (id, LeaderQuery { token, question, asked_at, deadline }) in &self.asked {
-            assert!(*id <= self.ids, "query {id} is ahead of its counter {}", self.ids);
+            assert!(*id <= self.last_id, "query {id} is ahead of its counter {}", self.last_id);
             timer.check_deadline("the timeout of a query", *deadline, self.timeout);
             assert_eq!(asked_at.is_some(), may_ask, "a query is sent only if another member leads");
             if let Some(at) = *asked_at {

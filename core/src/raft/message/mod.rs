@@ -51,6 +51,8 @@ impl ValidationContext {
     ) -> Result<Option<eraftpb::Message>, Misbehaviour> {
         let kind = parse_kind(message.r#type).ok_or(Misbehaviour::Malformed)?;
         self.check_envelope(from, &message)?;
+        // The crate skips its check of the term for a message without one. Only a request for a
+        // read index is sent that way.
         if (kind == Inner::MsgReadIndex) != (message.term == 0) {
             return Err(Misbehaviour::Malformed);
         }
@@ -120,6 +122,7 @@ impl ValidationContext {
         self.role == StateRole::Leader && message.term == self.term
     }
 
+    /// Refuses a commit index beyond this log, at which the crate would panic.
     fn check_heartbeat(&self, message: &raftpb::Message) -> Result<(), Misbehaviour> {
         if message.term >= self.term && message.commit > self.last_index {
             return Err(Misbehaviour::MissingEntries);
@@ -178,21 +181,23 @@ impl ValidationContext {
         Ok(())
     }
 
+    /// Whether a valid message is dropped without a report.
     fn ignores(&self, kind: Inner, message: &raftpb::Message) -> bool {
         match kind {
-            // Forwarded a second time, they would carry the wrong sender. A proposal is for one
-            // term: its sender relies on it that no later leader accepts it.
+            // A follower does not forward these again, because they would carry the wrong sender. A
+            // proposal is valid in one term only: its sender repeats it once that term is over.
             Inner::MsgPropose => self.role != StateRole::Leader || message.term != self.term,
             Inner::MsgReadIndex => self.role != StateRole::Leader,
             // Only the leader this member follows can answer its request.
             Inner::MsgReadIndexResp => message.term != self.term || message.from != self.leader,
-            // The leader repeats it. Entries replacing a tail are taken, or it would stay for ever.
+            // Back-pressure: the leader sends the entries again. Those that replace the end of this
+            // log are taken, because uncommitted entries would otherwise keep it full for ever.
             Inner::MsgAppend => {
                 let extends = message.index >= self.last_index && !message.entries.is_empty();
                 self.is_full && message.term >= self.term && extends
             }
-            // Late: the crate would probe below the index that is known to match. A snapshot
-            // request is not a rejection in this sense.
+            // After a late rejection, the crate would probe below the index that is known to match.
+            // A snapshot request is not a rejection in this sense.
             Inner::MsgAppendResponse => {
                 let is_known = self.matched.is_some_and(|matched| message.index <= matched);
                 let is_late = message.reject && is_known && message.request_snapshot == 0;
@@ -234,16 +239,16 @@ fn check_numbers(message: &raftpb::Message) -> Result<(), Misbehaviour> {
 /// Checks that entries follow the previous one without gaps, in terms that never fall.
 pub(super) fn check_append(message: &raftpb::Message) -> Result<(), Misbehaviour> {
     // The crate treats term 0 as "unknown", and lets it match beyond the log's end.
-    let mut is_sound =
+    let mut is_valid =
         (message.index == 0) == (message.log_term == 0) && message.log_term <= message.term;
     let mut index = message.index;
     let mut term = message.log_term.max(1);
     for entry in &message.entries {
         index += 1;
-        is_sound &= entry.index == index && (term..=message.term).contains(&entry.term);
+        is_valid &= entry.index == index && (term..=message.term).contains(&entry.term);
         term = entry.term;
     }
-    if is_sound { Ok(()) } else { Err(Misbehaviour::Inconsistent) }
+    if is_valid { Ok(()) } else { Err(Misbehaviour::Inconsistent) }
 }
 
 /// Lets an append with new entries begin after the committed ones. The crate would ignore all of

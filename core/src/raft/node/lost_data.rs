@@ -298,8 +298,8 @@ impl Node {
             self.step_down();
             return Ok(SnapshotRequestResult::SteppedDown);
         }
-        // A confirmation holds only for one boot and term: after a restart the member may have lost
-        // its data again, and in between two terms another member may have led.
+        // A confirmation holds only for one boot, because the member may have lost its data again
+        // since. It holds only for one term, because a later leader may have replaced its entry.
         let known = self.data_loss.requests.get(&from);
         if let Some(known) = known.filter(|known| (known.boot, known.term) == (boot, term)) {
             if known.confirmed_by <= self.committed().get() {

@@ -283,7 +283,7 @@ impl Node {
         if is_leader && raft.pending_read_count() + self.early_reads.len() >= READS_MAX {
             return;
         }
-        // Until then, a new leader's commit index may be below what its predecessor committed.
+        // Before its first commit, a leader's commit index may be below its predecessor's.
         if is_leader && !raft.commit_to_current_term() {
             self.early_reads.push(message);
             return;
