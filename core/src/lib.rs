@@ -17,7 +17,7 @@
 //! # Ok::<(), quorate_core::error::StorageFault>(())
 //! ```
 //!
-//! The core is two deterministic machines ([`Machine`]). A shell feeds them inputs and the
+//! The core is two deterministic state machines ([`Machine`]). A shell feeds them inputs and the
 //! time, and executes their outputs; [`member`] has all of these. The production shell does so with
 //! sockets and disks, the simulator with a seeded faulty world. [`in_memory::Shell`] is the minimal
 //! shell, and `examples/minimal_shell.rs` runs three of them. To run a member in your program, use

@@ -1,6 +1,6 @@
 //! Decodes the requests in entries, also those that only etcd writes.
 //!
-//! - etcd 3.5 and older announce members and the cluster's version in the form of their old API.
+//! - etcd 3.5 and older announce members and the cluster's version in the form of the v2 API.
 //! - etcd keeps parts of a client's request that it ignores: see [`lenient`].
 //! - etcd takes transactions nested as deep as `--max-txn-ops` allows, which may be thousands. The
 //!   protobuf library stops at 100 nested messages, and applying recurses. So such a transaction is
@@ -32,11 +32,11 @@ const TXN_FAILURE: u64 = 3;
 const OP_TXN: u64 = 4;
 
 /// Tells whether a condition holds before the entry is applied.
-pub(super) type Holds<'a> = dyn FnMut(&Compare) -> bool + 'a;
+pub(super) type CompareEvaluator<'a> = dyn FnMut(&Compare) -> bool + 'a;
 
-/// A request of etcd's old API; only the fields that matter.
+/// A request of etcd's v2 API; only the fields that matter.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct OldRequest {
+pub(super) struct V2Request {
     #[prost(uint64, tag = "1")]
     id: u64,
     #[prost(string, tag = "2")]
@@ -49,7 +49,7 @@ pub(super) struct OldRequest {
 
 /// The attributes that a member announced in that form.
 #[derive(Deserialize)]
-struct OldAttributes {
+struct V2Attributes {
     #[serde(default)]
     name: String,
     #[serde(rename = "clientURLs", default)]
@@ -60,18 +60,18 @@ struct OldAttributes {
 pub(super) fn decode_request(
     data: &Bytes,
     rules: ApplyRules,
-    holds: &mut Holds<'_>,
+    holds: &mut CompareEvaluator<'_>,
 ) -> Option<InternalRaftRequest> {
-    let usual = InternalRaftRequest::decode(data.clone()).ok();
+    let decoded = InternalRaftRequest::decode(data.clone()).ok();
     if rules < ApplyRules::Etcd {
-        return usual;
+        return decoded;
     }
-    usual.or_else(|| decode_old(data)).or_else(|| decode_leniently(data, holds))
+    decoded.or_else(|| decode_v2(data)).or_else(|| decode_leniently(data, holds))
 }
 
-/// Decodes a request of the old API as the one that has replaced it.
-fn decode_old(data: &Bytes) -> Option<InternalRaftRequest> {
-    let OldRequest { id, method, path, value } = OldRequest::decode(data.clone()).ok()?;
+/// Decodes a request of the v2 API as the one that has replaced it.
+fn decode_v2(data: &Bytes) -> Option<InternalRaftRequest> {
+    let V2Request { id, method, path, value } = V2Request::decode(data.clone()).ok()?;
     if method != "PUT" {
         return None;
     }
@@ -81,17 +81,20 @@ fn decode_old(data: &Bytes) -> Option<InternalRaftRequest> {
         return Some(InternalRaftRequest { cluster_version_set: Some(set.into()), ..request });
     }
     let member = path.strip_prefix("/0/members/")?.strip_suffix("/attributes")?;
-    let told: OldAttributes = serde_json::from_str(&value).ok()?;
-    let client_urls = told.client_urls.unwrap_or_default();
+    let announced: V2Attributes = serde_json::from_str(&value).ok()?;
+    let client_urls = announced.client_urls.unwrap_or_default();
     let set = ClusterMemberAttrSetRequest {
         member_id: u64::from_str_radix(member, 16).ok()?,
-        member_attributes: Some(Attributes { name: told.name, client_urls }),
+        member_attributes: Some(Attributes { name: announced.name, client_urls }),
     };
     Some(InternalRaftRequest { cluster_member_attr_set: Some(set.into()), ..request })
 }
 
 /// Decodes a request that the protobuf library refuses.
-fn decode_leniently(mut data: &[u8], holds: &mut Holds<'_>) -> Option<InternalRaftRequest> {
+fn decode_leniently(
+    mut data: &[u8],
+    holds: &mut CompareEvaluator<'_>,
+) -> Option<InternalRaftRequest> {
     let mut txn = None;
     let mut rest = Vec::new();
     while !data.is_empty() {
@@ -102,12 +105,12 @@ fn decode_leniently(mut data: &[u8], holds: &mut Holds<'_>) -> Option<InternalRa
         }
     }
     let request = InternalRaftRequest { txn, ..lenient::decode(&rest)? };
-    // Requests of the old API have no header, and their fields mean something else.
+    // Requests of the v2 API have no header, and their fields mean something else.
     request.header.is_some().then_some(request)
 }
 
 /// A part of a transaction that is still encoded.
-enum Part<'a> {
+enum EncodedPart<'a> {
     Txn(&'a [u8]),
     Op(&'a [u8]),
 }
@@ -115,13 +118,13 @@ enum Part<'a> {
 /// Returns a transaction that always executes the operations of the branches taken. Its other
 /// branch has all conditions and the remaining operations, because permissions and alarms count
 /// them, too.
-fn flatten(txn: &[u8], holds: &mut Holds<'_>) -> Option<TxnRequest> {
+fn flatten(txn: &[u8], holds: &mut CompareEvaluator<'_>) -> Option<TxnRequest> {
     let mut taken = Vec::new();
     let mut others = TxnRequest::default();
-    let mut parts = alloc::vec![(Part::Txn(txn), true)];
+    let mut parts = alloc::vec![(EncodedPart::Txn(txn), true)];
     while let Some((part, is_taken)) = parts.pop() {
         match part {
-            Part::Txn(txn) => {
+            EncodedPart::Txn(txn) => {
                 let compares = contents(txn, TXN_COMPARE)?.into_iter().map(lenient::decode);
                 let compares: Vec<Compare> = compares.collect::<Option<_>>()?;
                 let succeeds = is_taken && compares.iter().all(&mut *holds);
@@ -129,11 +132,11 @@ fn flatten(txn: &[u8], holds: &mut Holds<'_>) -> Option<TxnRequest> {
                 let fails = is_taken && !succeeds;
                 for (branch, is_taken) in [(TXN_SUCCESS, succeeds), (TXN_FAILURE, fails)] {
                     let ops = contents(txn, branch)?.into_iter().rev();
-                    parts.extend(ops.map(|op| (Part::Op(op), is_taken)));
+                    parts.extend(ops.map(|op| (EncodedPart::Op(op), is_taken)));
                 }
             }
-            Part::Op(op) => match contents(op, OP_TXN)?.pop() {
-                Some(nested) => parts.push((Part::Txn(nested), is_taken)),
+            EncodedPart::Op(op) => match contents(op, OP_TXN)?.pop() {
+                Some(nested) => parts.push((EncodedPart::Txn(nested), is_taken)),
                 None if is_taken => taken.push(lenient::decode(op)?),
                 None => others.success.push(lenient::decode(op)?),
             },
@@ -215,19 +218,19 @@ mod tests {
             let method = method.into();
             let path = path.into();
             let value = value.into();
-            let data = OldRequest { id: 7, method, path, value }.encode_to_vec().into();
+            let data = V2Request { id: 7, method, path, value }.encode_to_vec().into();
             assert_eq!(decode_request(&data, ApplyRules::First, &mut |_| true), None);
             decode_request(&data, ApplyRules::Etcd, &mut |_| true)
         };
         let version = read("PUT", "/0/version", "3.5.0").and_then(|it| it.cluster_version_set);
         assert_eq!(version.unwrap().ver, "3.5.0");
         let attributes = r#"{"name":"b","clientURLs":["http://127.0.0.1:1"]}"#;
-        let told = read("PUT", "/0/members/7ea13363cf852696/attributes", attributes).unwrap();
-        let set = told.cluster_member_attr_set.unwrap();
+        let announced = read("PUT", "/0/members/7ea13363cf852696/attributes", attributes).unwrap();
+        let set = announced.cluster_member_attr_set.unwrap();
         let client_urls = ["http://127.0.0.1:1".into()].into();
         let attributes = Attributes { name: "b".into(), client_urls };
         assert_eq!(set.member_id, 0x7ea1_3363_cf85_2696);
-        assert_eq!((told.id, set.member_attributes), (7, Some(attributes)));
+        assert_eq!((announced.id, set.member_attributes), (7, Some(attributes)));
         assert_eq!(read("DELETE", "/0/version", ""), None);
         assert_eq!(read("PUT", "/1/a", "b"), None);
     }

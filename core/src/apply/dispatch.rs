@@ -1,4 +1,5 @@
-//! Applies an entry's request to the state it changes.
+//! Applies an entry's request: checks alarms and permissions, then routes it to the keys, leases,
+//! users, alarms or members.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,7 +11,7 @@ use quorate_proto::mvccpb::event::EventType;
 
 use super::{Outcome, ReplicatedState};
 use crate::auth::permission_check::{LeaseKeys, PermissionCheck};
-use crate::auth::{AuthInfo, Done};
+use crate::auth::{AuthInfo, AuthOutcome};
 use crate::error::{Refusal, StorageFault};
 use crate::history::{Changes, KeyRange, ReadError};
 use crate::ids::{LeaseId, LogIndex, MemberId, Revision};
@@ -40,9 +41,9 @@ impl LeaseKeys for Lessor {
 }
 
 /// The outcome of an entry about users and roles.
-fn outcome_of(done: Result<Done, Refusal>) -> Outcome {
+fn outcome_of(done: Result<AuthOutcome, Refusal>) -> Outcome {
     match done {
-        Ok(Done { writes, token }) => Outcome {
+        Ok(AuthOutcome { writes, token }) => Outcome {
             result: Some(Ok(Response::Auth(pb::AuthenticateResponse { header: None, token }))),
             writes,
             has_new_facts: true,
@@ -60,8 +61,10 @@ impl ReplicatedState {
         index: LogIndex,
         mut reads: AnswerReads,
     ) -> Result<Outcome, StorageFault> {
-        let checked = self.refuse(&request).map_or(Ok(()), Err);
-        if let Err(refusal) = checked.and_then(|()| self.check_author(&request)) {
+        // Alarms and permissions may have changed since the proposal. Only at its place in the log
+        // do all members reach the same decision.
+        let checked = self.refusal_by_alarm(&request).map_or(Ok(()), Err);
+        if let Err(refusal) = checked.and_then(|()| self.check_permissions(&request)) {
             return Ok(Outcome { result: Some(Err(refusal)), ..Outcome::default() });
         }
         if let Some(done) = self.auth.apply(&request, index, self.rules, now) {
@@ -119,7 +122,7 @@ impl ReplicatedState {
     }
 
     /// Checks the current permissions of the user that the header names.
-    fn check_author(&self, request: &InternalRaftRequest) -> Result<(), Refusal> {
+    fn check_permissions(&self, request: &InternalRaftRequest) -> Result<(), Refusal> {
         if !self.auth.auth_store.is_enabled() {
             return Ok(());
         }
@@ -133,14 +136,14 @@ impl ReplicatedState {
     }
 
     /// Refuses what raised alarms forbid, on all members from the same entry on.
-    fn refuse(&self, request: &InternalRaftRequest) -> Option<Refusal> {
+    fn refusal_by_alarm(&self, request: &InternalRaftRequest) -> Option<Refusal> {
         let changes_keys =
             request.put.is_some() || request.delete_range.is_some() || request.txn.is_some();
-        let is_guarded = changes_keys
+        let changes_data = changes_keys
             || request.compaction.is_some()
             || request.lease_grant.is_some()
             || request.lease_revoke.is_some();
-        if is_guarded && self.alarms.is_raised(AlarmType::Corrupt) {
+        if changes_data && self.alarms.is_raised(AlarmType::Corrupt) {
             return Some(Refusal::Corrupt);
         }
         if !self.alarms.is_raised(AlarmType::Nospace) {
@@ -160,12 +163,14 @@ impl ReplicatedState {
         let mut writer = self.kv.writer();
         let result = match work(&mut writer, &self.leases) {
             Ok(response) => Ok(response),
+            // A refusal is the same on all members. A fault is of this member's disk, and as a
+            // result it would make this state differ from the others.
             Err(ReadError::Refused(refusal)) => Err(refusal),
             Err(ReadError::Fault(fault)) => return Err(fault),
         };
         let done = writer.finish();
         if let Some(changes) = &done.changes {
-            self.carry_to_leases(changes);
+            self.update_lease_attachments(changes);
         }
         Ok(Outcome {
             result: Some(result),
@@ -175,11 +180,11 @@ impl ReplicatedState {
         })
     }
 
-    fn carry_to_leases(&mut self, changes: &Changes) {
+    fn update_lease_attachments(&mut self, changes: &Changes) {
         for event in changes.events.iter() {
             let Some(kv) = &event.kv else { continue };
             if event.r#type() == EventType::Put && kv.lease != 0 {
-                // The put was refused if there is no such lease.
+                // This cannot fail: a put with an unknown lease was refused, and has no event.
                 let _ = self.leases.attach(LeaseId(kv.lease), &kv.key);
             } else {
                 self.leases.detach(&kv.key);
@@ -220,6 +225,7 @@ impl ReplicatedState {
         if keys.len() > 1 {
             crate::probe!("lease with several keys ended");
         }
+        // One revision for all keys, as in etcd: no reader may see only some of them deleted.
         let mut outcome = self.write(|writer, _| {
             for key in keys {
                 writer.delete_range(&KeyRange::One(key));

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use prost::Message as _;
 use quorate_proto::raftpb::ConfChange;
 
-use super::decode::{OldRequest, decode_request};
+use super::decode::{V2Request, decode_request};
 use crate::error::StorageFault;
 use crate::member::ApplyRules;
 use crate::membership::{Change, Members};
@@ -28,7 +28,7 @@ pub enum OldCall {
 impl OldCall {
     /// Returns `None` for any other entry.
     pub fn of(entry: &Entry) -> Option<Self> {
-        let request = OldRequest::decode(entry.data.clone()).ok();
+        let request = V2Request::decode(entry.data.clone()).ok();
         let request = request.filter(|_| entry.kind == EntryKind::Normal)?;
         match request.method.as_str() {
             "QGET" | "SYNC" => Some(Self::Other),

@@ -1,4 +1,7 @@
 //! Derives the [`HistoryId`] from the first entries of a cluster.
+//!
+//! The ID tells apart clusters that have the same cluster ID. It consists of the revision that the
+//! cluster began with, and a hash of the first entry that published a member's attributes.
 
 use super::{ReplicatedState, chain};
 use crate::error::StorageFault;
@@ -43,7 +46,8 @@ impl ReplicatedState {
         if is_first {
             self.history.first_entry = chain(entry.index.get(), &entry.data);
         }
-        if is_first || before == FIRST_TERM && entry.term > FIRST_TERM {
+        let ends_first_term = before == FIRST_TERM && entry.term > FIRST_TERM;
+        if is_first || ends_first_term {
             self.write_later(self.history.row());
         }
     }

@@ -17,7 +17,11 @@ impl ReplicatedState {
         let applied = &self.progress.metadata;
         let rules = self.rules;
         assert!(rules <= self.rules_known, "this member follows {rules:?}, which it does not know");
-        assert!(self.lineage.since <= applied.index, "{:?} is ahead of {applied:?}", self.lineage);
+        assert!(
+            self.timeline_position.since <= applied.index,
+            "{:?} is ahead of {applied:?}",
+            self.timeline_position
+        );
         self.checksums.check_invariants(self.kv.check_invariants());
         self.members.check_invariants(&applied.conf_state);
         self.auth.auth_store.check_invariants();

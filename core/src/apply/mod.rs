@@ -7,6 +7,10 @@
 //!                    outcome: response to the client, changes for watchers, rows for the store
 //! ```
 //!
+//! The *rules* ([`ApplyRules`]) are the version of this logic, which all members change at the same
+//! entry. The *digest* is a running hash of the rows that entries write, which members compare. A
+//! store is *adopted* if it was taken over from etcd, or has run *beside* members of etcd.
+//!
 //! Worked example: a `LeaseRevoke` gets the keys of the lease from the lessor, deletes them in one
 //! revision, and removes the lease's row in the same batch.
 //!
@@ -95,7 +99,7 @@ pub(crate) struct ReplicatedState {
     is_adopted: bool,
     /// How the cluster began, as far as this store knows.
     pub(crate) history: HistoryId,
-    pub(crate) lineage: timeline::Lineage,
+    pub(crate) timeline_position: timeline::TimelinePosition,
     pub(crate) roster: Arc<Roster>,
     pub(crate) limits: Arc<Limits>,
     knows_limits: bool,
@@ -143,10 +147,10 @@ impl ReplicatedState {
         let progress = Progress::load(snapshot.as_ref())?;
         let was_adopted = schema::is_adopted(snapshot.as_ref())?;
         let is_empty = progress.metadata.index == LogIndex(0);
-        let is_adopted = was_adopted || is_empty && config.log_is_from_etcd;
-        let of_etcd = config.rules_known.min(ApplyRules::Etcd);
-        let unwritten = if is_adopted { of_etcd } else { ApplyRules::First };
-        let (rules, layout) = layout::check(snapshot.as_ref(), config.rules_known, unwritten)?;
+        let is_adopted = was_adopted || (is_empty && config.log_is_from_etcd);
+        let etcd_rules = config.rules_known.min(ApplyRules::Etcd);
+        let default_rules = if is_adopted { etcd_rules } else { ApplyRules::First };
+        let (rules, layout) = layout::check(snapshot.as_ref(), config.rules_known, default_rules)?;
         let mut rows_due = Vec::from_iter(layout);
         rows_due.extend((is_adopted && !was_adopted).then(schema::adopted_row));
         let mut checksums = Checksums::load(snapshot.as_ref())?;
@@ -172,7 +176,7 @@ impl ReplicatedState {
             checksums,
             is_adopted,
             history: HistoryId::default(),
-            lineage: timeline::Lineage::default(),
+            timeline_position: timeline::TimelinePosition::default(),
             roster: Arc::new(extension::load(meta::ROSTER, snapshot.as_ref())?),
             limits: Arc::default(),
             knows_limits: config.knows_limits,
@@ -180,7 +184,7 @@ impl ReplicatedState {
         if config.knows_limits {
             this.limits = Arc::new(extension::load(meta::LIMITS, snapshot.as_ref())?);
         }
-        this.lineage.origin = Origin::load(snapshot.as_ref())?;
+        this.timeline_position.origin = Origin::load(snapshot.as_ref())?;
         this.load_history(snapshot.as_ref())?;
         Ok(this)
     }
@@ -188,7 +192,8 @@ impl ReplicatedState {
     /// Follows etcd's rules from the first entry on, as its members do. Returns false if
     /// entries of a leader were applied already.
     pub(crate) fn begin_beside_etcd(&mut self) -> bool {
-        if self.is_adopted || self.progress.metadata.index > LogIndex(0) && !self.is_initial() {
+        let has_leaders_entries = self.progress.metadata.index > LogIndex(0) && !self.is_initial();
+        if self.is_adopted || has_leaders_entries {
             return false;
         }
         self.is_adopted = true;
@@ -199,9 +204,9 @@ impl ReplicatedState {
         true
     }
 
-    /// Gives up the digest that was chained from the first entry on, for that of adopted stores.
-    /// Members that take data over from etcd cannot have the former, and the two never agree.
-    /// Returns whether that is new.
+    /// Switches to the digest of adopted stores, which restarts in each term. A member that takes
+    /// its data over from etcd cannot know a digest that is chained from the first entry, and would
+    /// look corrupt. Returns whether the digest was switched by this call.
     pub(crate) fn restart_digest_beside_etcd(&mut self) -> bool {
         if self.is_adopted || self.rules < ApplyRules::Etcd {
             return false;
@@ -230,6 +235,7 @@ impl ReplicatedState {
         self.progress.metadata.term = entry.term;
         let outcome = match entry.kind {
             EntryKind::Normal => self.apply_normal(now, entry, reads_for).inspect_err(|_| {
+                // The entry has failed, so the applied index must not cover it.
                 let applied = &mut self.progress.metadata;
                 applied.index = index_before;
                 applied.term = term_before;
@@ -253,10 +259,10 @@ impl ReplicatedState {
         match (self.is_adopted, is_leaders_first) {
             (false, _) => digest(before, writes),
             (true, true) => {
-                let begun = chain(entry.term.get(), &entry.index.get().to_be_bytes());
+                let seed = chain(entry.term.get(), &entry.index.get().to_be_bytes());
                 match self.rules {
-                    ApplyRules::First => begun,
-                    rules => chain(begun, &rules.number().to_be_bytes()),
+                    ApplyRules::First => seed,
+                    rules => chain(seed, &rules.number().to_be_bytes()),
                 }
             }
             (true, false) if before == 0 => 0,
@@ -275,7 +281,8 @@ impl ReplicatedState {
             return Ok(Vec::new());
         }
         if rules < self.rules {
-            // Members that were down meanwhile have not met that etcd themselves.
+            // Rules go back only because an etcd member has appeared. A member that was down
+            // meanwhile has not met it, and must restart its digest like the others.
             self.restart_digest_beside_etcd();
         }
         self.rules = rules;
@@ -283,7 +290,8 @@ impl ReplicatedState {
         self.rows_due.retain(|due| due.key != row.key);
         let mut writes = alloc::vec![row];
         if rules < ApplyRules::GrantIndexes {
-            // Members that get a snapshot from etcd have none, and all must have the same.
+            // A snapshot from etcd has no grant indexes. If only some members kept them, they would
+            // skip a revoke that the others apply.
             writes.extend(self.leases.forget_grant_indexes());
         }
         Ok(writes)
@@ -322,7 +330,7 @@ impl ReplicatedState {
         // decode is damage that every member would see alike. It is applied as an empty one. Beside
         // etcd members, `check_understood` has refused it.
         let Some(mut request) = self.decode(entry)? else { return Ok(Outcome::default()) };
-        self.drop_outdated(&mut request, &entry.data);
+        self.drop_outdated_lease_changes(&mut request, &entry.data);
         let id = request.header.as_ref().map_or(request.id, |header| header.id);
         let id = RequestId(id);
         let user = request.header.as_ref().map_or_else(String::new, |it| it.username.clone());
@@ -388,15 +396,15 @@ impl ReplicatedState {
             is_change_accepted: Some(false),
             ..Outcome::default()
         };
-        let Some(wanted) = Change::load(change) else { return refuse(Refusal::MemberNotFound) };
+        let Some(requested) = Change::load(change) else { return refuse(Refusal::MemberNotFound) };
         let before = self.members.list();
-        let checked = self.check_learners(change, &wanted);
-        let writes = match checked.and_then(|()| self.members.apply_change(&wanted)) {
+        let checked = self.check_learners(change, &requested);
+        let writes = match checked.and_then(|()| self.members.apply_change(&requested)) {
             Ok(writes) => writes,
             Err(refusal) => return refuse(refusal),
         };
-        apply_to_conf_state(&mut self.progress.metadata.conf_state, &wanted);
-        let (response, note) = self.tell_change(&wanted, &before);
+        apply_to_conf_state(&mut self.progress.metadata.conf_state, &requested);
+        let (response, note) = self.describe_change(&requested, &before);
         Outcome {
             id,
             result: Some(Ok(response)),
@@ -412,15 +420,15 @@ impl ReplicatedState {
     /// Refuses a learner above the limit. A leader that runs Quorate has counted before it proposed
     /// the addition, so that other members' `--max-learners` do not matter. One that runs etcd has
     /// not: members then count when they apply it.
-    fn check_learners(&self, change: &ConfChange, wanted: &Change) -> Result<(), Refusal> {
-        self.members.check_change(wanted)?;
+    fn check_learners(&self, change: &ConfChange, requested: &Change) -> Result<(), Refusal> {
+        self.members.check_change(requested)?;
         let is_checked = self.rules < ApplyRules::Etcd || Change::is_checked(change);
-        if is_checked { Ok(()) } else { self.members.check_learners(wanted, self.learners_max) }
+        if is_checked { Ok(()) } else { self.members.check_learners(requested, self.learners_max) }
     }
 
     /// The response to the client, and the message for the log file. `before` are the members
     /// before the change.
-    fn tell_change(&self, change: &Change, before: &[pb::Member]) -> (Response, Note) {
+    fn describe_change(&self, change: &Change, before: &[pb::Member]) -> (Response, Note) {
         let members = self.members.list().to_vec();
         let find = |members: &[pb::Member], id: u64| {
             members.iter().find(|member| member.id == id).cloned().unwrap_or_default()
@@ -497,7 +505,7 @@ fn open_leases(config: &Config, snapshot: &dyn StateRead) -> Result<Lessor, Stor
     let leases = Lessor::open(rows, config.lease_ttl_min(), config.request_timeout())?;
     let mut leases = leases.checkpointing(config.lease_checkpoint_interval);
     if config.keeps_lease_time {
-        leases.keep_time(config.election_timeout);
+        leases.enable_overdue_checkpoints(config.election_timeout);
     }
     Ok(leases)
 }

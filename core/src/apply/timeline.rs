@@ -1,4 +1,7 @@
 //! Follows the backup's timeline through the applied entries.
+//!
+//! A *timeline* is one unbroken sequence of changes in the backup. Its *origin* says how it began,
+//! for example with an empty cluster or from a snapshot.
 
 use super::{Outcome, ReplicatedState};
 use crate::ids::{ClusterId, LogIndex, Revision, Term};
@@ -8,7 +11,7 @@ use crate::storage::Entry;
 
 /// The timeline's origin, and the last change of leaders in it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Lineage {
+pub(crate) struct TimelinePosition {
     pub(super) origin: Origin,
     /// The term before that of the last entry; 0 if this run has not seen it end.
     pub(crate) term_before: Term,
@@ -20,16 +23,19 @@ impl ReplicatedState {
     /// The ID of the present timeline.
     pub(crate) fn timeline(&self, cluster: ClusterId) -> u64 {
         let parts = [cluster.get(), self.history.first_revision, self.history.first_entry];
-        match self.lineage.origin.id {
+        match self.timeline_position.origin.id {
             0 => parts.into_iter().fold(0, |id, part| mix(id ^ part)),
             id => id,
         }
     }
 
-    /// Its origin. Without a stored one, the first revision tells how the cluster began.
+    /// The present timeline's origin. Without a stored one, the first revision tells how the
+    /// cluster began.
     pub(crate) fn origin(&self) -> Origin {
         let cause = match self.history.first_revision {
-            _ if self.lineage.origin != Origin::default() => return self.lineage.origin,
+            _ if self.timeline_position.origin != Origin::default() => {
+                return self.timeline_position.origin;
+            }
             0 => Cause::Unknown,
             1 => Cause::EmptyStart,
             _ => Cause::Snapshot,
@@ -41,19 +47,20 @@ impl ReplicatedState {
     /// Notes an entry that follows one of term `before`.
     pub(super) fn note_term(&mut self, entry: &Entry, before: Term) {
         if entry.term > before {
-            self.lineage.term_before = before;
-            self.lineage.since = entry.index;
+            self.timeline_position.term_before = before;
+            self.timeline_position.since = entry.index;
         }
     }
 
-    /// Begins a timeline, unless the member that wanted it no longer led: the writer that it has
-    /// found was then only its successor.
+    /// Begins a timeline, if the entry was appended in the term of the leader that asked for it.
     pub(super) fn begin_timeline(&mut self, entry: &Entry, origin: Origin, outcome: &mut Outcome) {
+        // That leader was deposed, so the other writer that it found in the backup was only its
+        // successor, and not another cluster.
         if origin.term != entry.term.get() {
             return;
         }
-        self.lineage.origin = origin;
-        self.lineage.since = entry.index;
+        self.timeline_position.origin = origin;
+        self.timeline_position.since = entry.index;
         self.write_later(origin.row());
         if origin.is_raised() {
             outcome.writes.extend(self.kv.raise(Revision(origin.first_revision)));

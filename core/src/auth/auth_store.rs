@@ -31,12 +31,12 @@ pub struct AuthStore {
     pub(super) users: BTreeMap<String, User>,
     pub(super) roles: BTreeMap<String, Role>,
     /// Each user's permissions, merged over the user's roles.
-    rights: BTreeMap<String, Rights>,
+    rights: BTreeMap<String, PermittedRanges>,
 }
 
 /// The keys a user may read and write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Rights {
+struct PermittedRanges {
     reads: Ranges,
     writes: Ranges,
 }
@@ -196,7 +196,7 @@ impl AuthStore {
             self.users.iter().map(|(name, user)| (name.clone(), self.rights_of(user))).collect();
     }
 
-    fn rights_of(&self, user: &User) -> Rights {
+    fn rights_of(&self, user: &User) -> PermittedRanges {
         let roles = user.roles.iter().filter_map(|role| self.roles.get(role));
         let granted: Vec<&Permission> = roles.flat_map(|role| &role.key_permission).collect();
         let of = |other: Type| {
@@ -206,7 +206,7 @@ impl AuthStore {
             let spans = granted.iter().filter(is_of);
             Ranges::merge(spans.map(|one| Span::parse(&one.key, &one.range_end)).collect())
         };
-        Rights { reads: of(Type::Read), writes: of(Type::Write) }
+        PermittedRanges { reads: of(Type::Read), writes: of(Type::Write) }
     }
 
     pub(crate) fn check_invariants(&self) {

@@ -29,7 +29,7 @@ const LENIENT: GeneralPurpose =
 
 /// The rows an entry changed, and the token it issued.
 #[derive(Debug, Default)]
-pub(crate) struct Done {
+pub(crate) struct AuthOutcome {
     pub(crate) writes: Vec<Write>,
     pub(crate) token: String,
 }
@@ -53,7 +53,7 @@ impl AuthView {
         index: LogIndex,
         rules: ApplyRules,
         now: Time,
-    ) -> Option<Result<Done, Refusal>> {
+    ) -> Option<Result<AuthOutcome, Refusal>> {
         if let Some(request) = &request.authenticate {
             let number = match rules {
                 ApplyRules::First => index,
@@ -71,7 +71,7 @@ impl AuthView {
             self.auth_store = Arc::new(auth_store);
             self.end_tokens(&change);
         }
-        Some(changed.map(|writes| Done { writes, token: String::new() }))
+        Some(changed.map(|writes| AuthOutcome { writes, token: String::new() }))
     }
 
     /// Removes the tokens that a change invalidates.
@@ -91,7 +91,7 @@ impl AuthView {
         request: &pb::InternalAuthenticateRequest,
         number: LogIndex,
         now: Time,
-    ) -> Result<Done, Refusal> {
+    ) -> Result<AuthOutcome, Refusal> {
         if !self.auth_store.is_enabled() {
             return Err(Refusal::AuthNotEnabled);
         }
@@ -104,7 +104,7 @@ impl AuthView {
             "" => String::new(),
             prefix => self.tokens.issue(&request.name, prefix, number, now),
         };
-        Ok(Done { writes: Vec::new(), token })
+        Ok(AuthOutcome { writes: Vec::new(), token })
     }
 }
 

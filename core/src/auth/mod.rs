@@ -42,7 +42,7 @@ use quorate_proto::etcdserverpb::InternalRaftRequest;
 
 pub use auth_store::AuthStore;
 pub(crate) use auth_store::Use;
-pub(crate) use change::Done;
+pub(crate) use change::AuthOutcome;
 pub(crate) use tokens::Tokens;
 
 use crate::error::Refusal;

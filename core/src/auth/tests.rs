@@ -17,7 +17,7 @@ use crate::storage::Rows;
 use crate::time::Duration;
 
 /// An auth store with its stored rows, fed from a log.
-struct Desk {
+struct AuthFixture {
     auth: AuthView,
     rows: Rows,
     index: u64,
@@ -26,7 +26,7 @@ struct Desk {
 
 type Fields = pb::InternalRaftRequest;
 
-impl Desk {
+impl AuthFixture {
     fn new() -> Self {
         let auth = AuthView::load(&Rows::default(), Duration::from_secs(300)).unwrap();
         Self { auth, rows: Rows::default(), index: 0, rules: ApplyRules::Etcd }
@@ -51,7 +51,7 @@ impl Desk {
         desk
     }
 
-    fn ask(&mut self, request: Fields) -> Result<Done, Refusal> {
+    fn ask(&mut self, request: Fields) -> Result<AuthOutcome, Refusal> {
         self.index += 1;
         let done = self.auth.apply(&request, LogIndex(self.index), self.rules, Time::ZERO);
         let done = done.expect("it is about auth")?;
@@ -179,7 +179,7 @@ fn forbid(role: &str, key: &'static str, range_end: &'static str) -> Fields {
 
 #[test]
 fn enabling_auth_requires_root_user_with_root_role() {
-    let mut desk = Desk::new();
+    let mut desk = AuthFixture::new();
     assert_eq!(desk.revision(), 1);
     assert_eq!(desk.refused(enable()), Refusal::RootUserNotExist);
     desk.ask(add_user("root")).unwrap();
@@ -196,7 +196,7 @@ fn enabling_auth_requires_root_user_with_root_role() {
 
 #[test]
 fn changes_that_lock_out_root_are_refused_while_auth_is_on() {
-    let mut desk = Desk::set_up();
+    let mut desk = AuthFixture::set_up();
     desk.ask(add_role("root")).unwrap();
     let locks = || [delete_user("root"), delete_role("root"), revoke_role("root", "root")];
     for change in locks() {
@@ -211,7 +211,7 @@ fn changes_that_lock_out_root_are_refused_while_auth_is_on() {
 
 #[test]
 fn invalid_auth_changes_are_refused() {
-    let mut desk = Desk::set_up();
+    let mut desk = AuthFixture::set_up();
     for (change, refusal) in [
         (add_user(""), Refusal::UserEmpty),
         (add_user("alice"), Refusal::UserAlreadyExist),
@@ -242,13 +242,13 @@ fn invalid_auth_changes_are_refused() {
 
 #[test]
 fn repeated_grant_replaces_the_permission_type() {
-    let mut desk = Desk::set_up();
+    let mut desk = AuthFixture::set_up();
     desk.ask(permit("app", Type::Read, "a", "c")).unwrap();
     desk.ask(permit("app", Type::Write, "a", "b")).unwrap();
     let held = desk.auth.auth_store.permissions_of("app").unwrap();
     let held: Vec<_> = held.iter().map(|one| (&one.key[..], &one.range_end[..])).collect();
     assert_eq!(held, [(&b"a"[..], &b"b"[..]), (b"a", b"c"), (b"in", b""), (b"shared", b"")]);
-    assert_eq!(desk.revision(), Desk::set_up().revision() + 2);
+    assert_eq!(desk.revision(), AuthFixture::set_up().revision() + 2);
     // Granting a role twice changes nothing.
     assert!(desk.ask(grant_role("alice", "app")).unwrap().writes.is_empty());
 }
@@ -257,7 +257,7 @@ fn repeated_grant_replaces_the_permission_type() {
 #[test]
 fn second_range_with_same_start_key_is_granted_as_in_etcd() {
     let granted = |rules| {
-        let mut desk = Desk { rules, ..Desk::set_up() };
+        let mut desk = AuthFixture { rules, ..AuthFixture::set_up() };
         desk.ask(permit("app", Type::Read, "a", "c")).unwrap();
         desk.ask(permit("app", Type::Write, "a", "c")).unwrap();
         let held = desk.auth.auth_store.permissions_of("app").unwrap();
@@ -280,13 +280,13 @@ fn second_range_with_same_start_key_is_granted_as_in_etcd() {
 #[test]
 fn token_carries_the_index_of_the_previous_entry() {
     for (rules, number) in [(ApplyRules::First, 10), (ApplyRules::Etcd, 9)] {
-        let mut desk = Desk { rules, ..Desk::set_up() };
+        let mut desk = AuthFixture { rules, ..AuthFixture::set_up() };
         let token = desk.log_in("alice");
         assert_eq!((desk.index, token.clone()), (10, alloc::format!("abc.{number}")));
         assert!(desk.identify(Credential::Token(&token)).is_ok());
     }
     // A member that has not applied the entry yet waits for it.
-    let behind = Desk::set_up();
+    let behind = AuthFixture::set_up();
     let said = behind.auth.identify(Credential::Token("abc.9"), LogIndex(9), Time::ZERO);
     assert_eq!(said, Ok(Identified::NotYet(LogIndex(10))));
 }
@@ -295,7 +295,7 @@ fn token_carries_the_index_of_the_previous_entry() {
 #[test]
 fn auth_store_reloads_from_rows_and_revision_rises_by_one() {
     for seed in 0..40 {
-        let mut desk = Desk::new();
+        let mut desk = AuthFixture::new();
         desk.ask(add_user("root")).unwrap();
         desk.ask(grant_role("root", "root")).unwrap();
         for n in 0..150 {
@@ -338,7 +338,7 @@ fn auth_store_reloads_from_rows_and_revision_rises_by_one() {
 
 #[test]
 fn credentials_resolve_to_a_user_while_auth_is_on() {
-    let mut desk = Desk::set_up();
+    let mut desk = AuthFixture::set_up();
     let token = desk.log_in("alice");
     let now = desk.who("alice");
     assert_eq!(desk.identify(Credential::Token(&token)), Ok(now.clone()));
@@ -369,7 +369,7 @@ fn credentials_resolve_to_a_user_while_auth_is_on() {
 
 #[test]
 fn password_change_invalidates_tokens() {
-    let mut desk = Desk::set_up();
+    let mut desk = AuthFixture::set_up();
     let alice = desk.log_in("alice");
     let root = desk.log_in("root");
     desk.ask(change_password("alice", &STANDARD.encode("new"))).unwrap();
@@ -382,7 +382,7 @@ fn password_change_invalidates_tokens() {
 
 #[test]
 fn password_hash_exists_only_for_users_with_a_password() {
-    let mut desk = Desk::set_up();
+    let mut desk = AuthFixture::set_up();
     desk.ask(add_user_with("cert", "", true)).unwrap();
     let auth_store = &desk.auth.auth_store;
     assert_eq!(auth_store.password_hash("alice"), Ok(Bytes::from_static(b"a hash")));
@@ -410,7 +410,7 @@ fn txn(success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> Fields {
 
 #[test]
 fn key_permissions_depend_on_the_operation() {
-    let desk = Desk::set_up();
+    let desk = AuthFixture::set_up();
     let check = |put: pb::PutRequest, leased: &[&'static str]| {
         let request = Fields { put: Some(put), ..Fields::default() };
         desk.check("alice", &request, leased)
@@ -446,7 +446,7 @@ fn key_permissions_depend_on_the_operation() {
 #[test]
 fn txn_permissions_cover_both_branches_and_nested_txns() {
     use pb::request_op::Request::{RequestDeleteRange, RequestPut, RequestRange, RequestTxn};
-    let desk = Desk::set_up();
+    let desk = AuthFixture::set_up();
     let good = || op(RequestPut(put("a", 0, false)));
     let read = pb::RangeRequest { key: "other".into(), ..Default::default() };
     let delete = pb::DeleteRangeRequest { key: "in".into(), prev_kv: true, ..Default::default() };
@@ -478,12 +478,12 @@ fn txn_permissions_cover_both_branches_and_nested_txns() {
 
 #[test]
 fn auth_changes_require_root() {
-    let mut desk = Desk::set_up();
+    let mut desk = AuthFixture::set_up();
     assert_eq!(desk.check("root", &add_role("x"), &[]), Ok(()));
     assert_eq!(desk.check("alice", &add_role("x"), &[]), Err(Refusal::PermissionDenied));
     assert_eq!(desk.check("nobody", &add_role("x"), &[]), Err(Refusal::UserNotFound));
     assert_eq!(desk.check("", &add_role("x"), &[]), Err(Refusal::UserEmpty));
-    let auth_store = |desk: &Desk| desk.auth.auth_store.clone();
+    let auth_store = |desk: &AuthFixture| desk.auth.auth_store.clone();
     let old = desk.who("root");
     let keys = (&Bytes::from("a"), &Bytes::new());
     desk.ask(add_user("bob")).unwrap();
@@ -520,7 +520,7 @@ fn auth_changes_require_root() {
 
 #[test]
 fn names_that_the_store_cannot_hold_are_refused_at_apply() {
-    let mut desk = Desk::set_up();
+    let mut desk = AuthFixture::set_up();
     for add in [add_user, add_role] {
         assert_eq!(desk.refused(add(&"n".repeat(65_536))), Refusal::RequestTooLarge);
         assert!(desk.ask(add(&"n".repeat(65_535))).is_ok(), "as earlier releases do");
@@ -533,7 +533,7 @@ fn root() -> AuthInfo {
 
 #[test]
 fn role_that_would_outgrow_a_row_is_refused() {
-    let mut desk = Desk::set_up();
+    let mut desk = AuthFixture::set_up();
     let mut auth_store = AuthStore::clone(&desk.auth.auth_store);
     // All permissions share one buffer.
     let large = Permission { key: vec![b'k'; 1 << 20].into(), ..Permission::default() };
@@ -552,12 +552,12 @@ fn hash_with_line_breaks_or_spare_bits_is_applied_as_in_etcd() {
         let hashed_password = hash.into();
         let change = pb::AuthUserChangePasswordRequest { name, hashed_password, ..<_>::default() };
         let change = Fields { auth_user_change_password: Some(change.into()), ..Fields::default() };
-        let mut desk = Desk::set_up();
+        let mut desk = AuthFixture::set_up();
         let proposed = desk.auth.auth_store.check_proposal(&root(), &change, ApplyRules::Etcd);
         assert_eq!(proposed, Err(Refusal::NoPasswordUser), "an earlier release would refuse it");
         desk.ask(change.clone()).unwrap();
         assert_eq!(desk.auth.auth_store.password_hash("alice").unwrap(), "A");
-        let mut first = Desk { rules: ApplyRules::First, ..Desk::set_up() };
+        let mut first = AuthFixture { rules: ApplyRules::First, ..AuthFixture::set_up() };
         assert_eq!(first.ask(change).err(), Some(Refusal::NoPasswordUser));
     }
 }
@@ -577,7 +577,7 @@ fn user_with_an_option_of_another_wire_type_is_loaded() {
 fn grant_that_etcd_may_order_differently_is_not_proposed_under_its_rules() {
     // A role with that many permissions, of which two begin with `a` if `is_shared`.
     let with = |count: usize, is_shared: bool| {
-        let mut desk = Desk::set_up();
+        let mut desk = AuthFixture::set_up();
         desk.ask(permit("app", Type::Read, if is_shared { "a" } else { "b" }, "c")).unwrap();
         for number in 4..count {
             let mut grant = permit("app", Type::Read, "k", "");

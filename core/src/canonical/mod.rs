@@ -1,4 +1,4 @@
-//! One canonical encoding of everything that enters and leaves a machine.
+//! One canonical encoding of everything that enters and leaves a state machine.
 //!
 //! A simulator hashes these bytes: two runs are the same if and only if the bytes are. The
 //! form is little-endian, each variant begins with its own number, and each list with its length,

@@ -1,5 +1,8 @@
 //! Queueing for a name: the common part of lock and campaign.
 //!
+//! Each contender creates a key below the name, and the key with the lowest create revision owns
+//! the lock or leads. The others watch the key just before their own.
+//!
 //! ```text
 //!  (no lease) Granting -> Entering -> first already? ----------------------> Turn
 //!                            |                                                ^
@@ -113,12 +116,12 @@ impl<E> Contender<E> {
     }
 
     fn handle_entered(&mut self, txn: pb::TxnResponse) -> Step<Outcome<E>> {
-        let Some((queue_position, mine)) = parse_entered(txn) else {
+        let Some((queue_position, own_key)) = parse_entered(txn) else {
             return self.fail(Failure::Misanswered);
         };
         let rev = queue_position.rev;
         self.queue_position = Some(queue_position);
-        let is_outdated = mine.is_some_and(|mine| mine.value != self.value);
+        let is_outdated = own_key.is_some_and(|own_key| own_key.value != self.value);
         if self.purpose == Purpose::Campaign && is_outdated {
             self.state = State::Renewing;
             return Step::Request(requests::renew(self.put(), rev));
@@ -129,12 +132,14 @@ impl<E> Contender<E> {
     /// Goes on, now that the key exists with the right value.
     fn proceed(&mut self) -> Step<Outcome<E>> {
         match self.queue_position {
-            Some(queue_position) if queue_position.is_first => self.reach(queue_position.entered),
-            _ => self.look(),
+            Some(queue_position) if queue_position.is_first => {
+                self.take_ownership(queue_position.entered)
+            }
+            _ => self.read_queue(),
         }
     }
 
-    fn look(&mut self) -> Step<Outcome<E>> {
+    fn read_queue(&mut self) -> Step<Outcome<E>> {
         let Some(queue_position) = self.queue_position else {
             return self.fail(Failure::Misanswered);
         };
@@ -142,16 +147,18 @@ impl<E> Contender<E> {
         Step::Read(requests::last_two(&self.prefix, queue_position.rev))
     }
 
-    fn handle_seen(&mut self, seen: pb::RangeResponse) -> Step<Outcome<E>> {
+    fn handle_queue_read(&mut self, seen: pb::RangeResponse) -> Step<Outcome<E>> {
         let rev = self.queue_position.map_or(0, |queue_position| queue_position.rev);
+        // This contender's lease may have expired while it waited. It must not get the lock then.
         let is_queued = seen.kvs.iter().any(|kv| kv.key == self.key && kv.create_revision == rev);
         if !is_queued {
-            return self.lose();
+            return self.fail_without_key();
         }
         let Some(before) = seen.kvs.into_iter().find(|kv| kv.create_revision < rev) else {
-            return self.reach(seen.header);
+            return self.take_ownership(seen.header);
         };
         self.state = State::Waiting;
+        // The watch begins right after the read, so a deletion between the two is not missed.
         let from = seen.header.map_or(0, |header| header.revision) + 1;
         Step::Watch(requests::watch_end(before.key, from))
     }
@@ -161,11 +168,12 @@ impl<E> Contender<E> {
             return self.fail(Failure::WatchCanceled(frame.cancel_reason));
         }
         let has_ended = frame.events.iter().any(|event| event.r#type() == EventType::Delete);
-        // If the revision to watch from is compacted, read again: the key may have ended since.
-        if has_ended || frame.canceled { self.look() } else { Step::Listen }
+        // A deletion does not make this contender first: the one before it may only have given up.
+        // And if the revision to watch from is compacted, the key may have been deleted since.
+        if has_ended || frame.canceled { self.read_queue() } else { Step::Listen }
     }
 
-    fn reach(&mut self, reached: Option<pb::ResponseHeader>) -> Step<Outcome<E>> {
+    fn take_ownership(&mut self, reached: Option<pb::ResponseHeader>) -> Step<Outcome<E>> {
         self.state = State::Over;
         let queue_position = self.queue_position.take();
         Step::Yield(Ok(Ownership {
@@ -178,7 +186,7 @@ impl<E> Contender<E> {
     }
 
     /// Fails because the key is gone: its lease ended, or a client deleted it.
-    fn lose(&mut self) -> Step<Outcome<E>> {
+    fn fail_without_key(&mut self) -> Step<Outcome<E>> {
         self.queue_position = None;
         self.fail(match self.purpose {
             Purpose::Lock => Failure::SessionExpired,
@@ -238,12 +246,12 @@ impl<E> Procedure<E> for Contender<E> {
             }
             (State::Entering, Answer::Response(Response::Txn(txn))) => self.handle_entered(txn),
             (State::Renewing, Answer::Response(Response::Txn(txn))) if !txn.succeeded => {
-                self.lose()
+                self.fail_without_key()
             }
             (State::Renewing, Answer::Response(Response::Txn(_))) => self.proceed(),
-            (State::Looking, Answer::Read(seen)) => self.handle_seen(seen),
+            (State::Looking, Answer::Read(seen)) => self.handle_queue_read(seen),
             (State::Waiting, Answer::Frame(frame)) => self.handle_frame(frame),
-            (State::Waiting, Answer::WatchLost) => self.look(),
+            (State::Waiting, Answer::WatchLost) => self.read_queue(),
             _ => self.fail(Failure::Misanswered),
         };
         if cfg!(debug_assertions) {
@@ -259,17 +267,17 @@ fn parse_entered(txn: pb::TxnResponse) -> Option<(QueuePosition, Option<KeyValue
         Some(OpResponse::ResponseRange(range)) => Some(range.kvs),
         _ => None,
     });
-    let mine = match txn.succeeded {
+    let own_key = match txn.succeeded {
         true => None,
         false => Some(ranges.next()?.into_iter().next()?),
     };
-    let rev = match &mine {
-        Some(mine) => mine.create_revision,
+    let rev = match &own_key {
+        Some(own_key) => own_key.create_revision,
         None => txn.header.as_ref()?.revision,
     };
     let oldest = ranges.next()?.into_iter().next()?;
     let is_first = oldest.create_revision == rev;
-    Some((QueuePosition { rev, entered: txn.header, is_first }, mine))
+    Some((QueuePosition { rev, entered: txn.header, is_first }, own_key))
 }
 
 #[cfg(test)]
@@ -287,7 +295,7 @@ mod tests {
             contender.queue_position =
                 Some(QueuePosition { rev: 5, entered: None, is_first: false });
             let kvs = [KeyValue { key: key.into(), create_revision, ..Default::default() }].into();
-            let step = contender.handle_seen(pb::RangeResponse { kvs, ..Default::default() });
+            let step = contender.handle_queue_read(pb::RangeResponse { kvs, ..Default::default() });
             assert_eq!(matches!(step, Step::Yield(Ok(_))), is_owner, "{key} of {create_revision}");
         }
     }

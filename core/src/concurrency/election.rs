@@ -5,7 +5,7 @@ use quorate_proto::etcdserverpb::PutRequest;
 use quorate_proto::v3electionpb as pb;
 
 use super::contender::{Contender, Ownership, Purpose};
-use super::once::{Once, Started};
+use super::once::{Once, StartedProcedure};
 use super::{Answer, Failure, Procedure, Step, requests};
 use crate::output::Response;
 
@@ -99,7 +99,7 @@ impl<E> Procedure<E> for Proclaim {
 }
 
 /// Deletes the leader's key. Succeeds without effect if the caller no longer leads.
-pub fn resign<E>(request: pb::ResignRequest) -> Started<pb::ResignResponse, E> {
+pub fn resign<E>(request: pb::ResignRequest) -> StartedProcedure<pb::ResignResponse, E> {
     let resigned = |answer| match answer {
         Answer::Response(Response::Txn(txn)) => Ok(pb::ResignResponse { header: txn.header }),
         _ => Err(Failure::Misanswered),
@@ -112,7 +112,7 @@ pub fn resign<E>(request: pb::ResignRequest) -> Started<pb::ResignResponse, E> {
 }
 
 /// Reads the current leader.
-pub fn leader<E>(request: &pb::LeaderRequest) -> Started<pb::LeaderResponse, E> {
+pub fn leader<E>(request: &pb::LeaderRequest) -> StartedProcedure<pb::LeaderResponse, E> {
     let found = |answer| match answer {
         Answer::Read(found) => match found.kvs.into_iter().next() {
             Some(kv) => Ok(pb::LeaderResponse { header: found.header, kv: Some(kv) }),

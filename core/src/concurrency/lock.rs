@@ -5,7 +5,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 use super::contender::{Contender, Ownership, Purpose};
-use super::once::{Once, Started};
+use super::once::{Once, StartedProcedure};
 use super::{Answer, Failure, Procedure, Step};
 use crate::input::Request;
 use crate::output::Response;
@@ -38,7 +38,7 @@ fn locked<E>(ownership: Result<Ownership, Failure<E>>) -> Outcome<E> {
 }
 
 /// Deletes a lock's key, whichever client holds it and whether it exists or not.
-pub fn unlock<E>(request: UnlockRequest) -> Started<UnlockResponse, E> {
+pub fn unlock<E>(request: UnlockRequest) -> StartedProcedure<UnlockResponse, E> {
     let delete = pb::DeleteRangeRequest { key: request.key, ..pb::DeleteRangeRequest::default() };
     let unlocked = |answer| match answer {
         Answer::Response(Response::DeleteRange(deleted)) => {

@@ -10,7 +10,7 @@ pub struct Once<T, E> {
 }
 
 /// A procedure and its step.
-pub(super) type Started<T, E> = (Once<T, E>, Step<Result<T, Failure<E>>>);
+pub(super) type StartedProcedure<T, E> = (Once<T, E>, Step<Result<T, Failure<E>>>);
 
 impl<T, E> Once<T, E> {
     pub(super) fn new(parse: fn(Answer<E>) -> Result<T, Failure<E>>) -> Self {

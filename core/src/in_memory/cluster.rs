@@ -60,7 +60,8 @@ where
     R: Machine<Input = ReplicaInput, Output = ReplicaOutput>,
     S: Machine<Input = StateInput, Output = StateOutput>,
 {
-    /// Like [`new`](Cluster::new), with other machines, or with wrappers that observe the machines.
+    /// Like [`new`](Cluster::new), with other state machines, or with wrappers that observe the
+    /// state machines.
     pub fn with_machines(size: u64, adjust: impl Fn(&mut Config), open: Open<R, S>) -> Self {
         let (now, configs, running, crashed, isolated, network, calls) = Default::default();
         let route = Box::new(|_: &Packet| Some(Duration::ZERO));

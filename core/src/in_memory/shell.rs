@@ -1,4 +1,4 @@
-//! The minimal shell: it feeds a member's two machines, and executes all their outputs.
+//! The minimal shell: it feeds a member's two state machines, and executes all their outputs.
 
 use alloc::collections::BTreeMap;
 
@@ -13,12 +13,12 @@ use crate::output::Persist;
 use crate::peer::Message;
 use crate::time::{Time, Wake};
 
-/// One member. Give its machines inputs, and then call [`settle`](Self::settle). To see or hold
-/// outputs, poll the machines yourself and execute those outputs that may pass.
+/// One member. Give its state machines inputs, and then call [`settle`](Self::settle). To see or
+/// hold outputs, poll the state machines yourself and execute those outputs that may pass.
 pub struct Shell<R = Replica, S = State> {
-    /// The consensus machine.
+    /// The consensus state machine.
     pub replica: R,
-    /// The key-value machine.
+    /// The key-value state machine.
     pub state: S,
     /// The log and the store.
     pub disk: Disk,
@@ -50,7 +50,7 @@ where
     R: Machine<Input = ReplicaInput, Output = ReplicaOutput>,
     S: Machine<Input = StateInput, Output = StateOutput>,
 {
-    /// Creates a member of any two machines that were opened from this disk.
+    /// Creates a member of any two state machines that were opened from this disk.
     pub fn new(id: MemberId, replica: R, state: S, disk: Disk, now: Time) -> Self {
         let (outbox, received) = Default::default();
         Self { replica, state, disk, now, outbox, id, received, epoch: 0, calls: 0 }

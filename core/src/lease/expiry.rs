@@ -1,4 +1,8 @@
-//! Expiry on the primary: deadlines, and revokes until they are applied.
+//! Expiry on the *primary*, which is the leader's lessor: deadlines, and revokes until they are
+//! applied.
+//!
+//! A *pass* is one call of [`Lessor::expired`] that reports leases. The revoke of each is then *in
+//! flight*: the caller proposes it, and the lease exists until that entry is applied.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -44,7 +48,7 @@ pub(super) struct Timing {
 impl Timing {
     /// The timing of a lease that starts, or restarts, at `now`.
     pub(super) fn of(lease: &Lease, now: Time) -> Self {
-        let ttl = lease.full_ttl();
+        let ttl = lease.restart_ttl();
         Self { deadline: now + seconds(ttl), ttl }
     }
 }
@@ -65,11 +69,12 @@ pub(super) struct Expiry {
     deadlines: BTreeMap<LeaseId, Time>,
     /// Leases whose revoke is not in flight, by deadline.
     waiting: BTreeSet<(Time, LeaseId)>,
-    /// Revokes in flight, by when they count as lost.
+    /// Revokes in flight, by the time at which they count as lost and are retried.
     in_flight: BTreeSet<(Time, LeaseId)>,
+    /// The same, by lease.
     retries: BTreeMap<LeaseId, Time>,
     /// No expired leases are reported before this time.
-    next_pass: Time,
+    next_pass_at: Time,
     pub(super) checkpoints: Checkpoints,
 }
 
@@ -81,28 +86,28 @@ impl Expiry {
             waiting: BTreeSet::new(),
             in_flight: BTreeSet::new(),
             retries: BTreeMap::new(),
-            next_pass: Time::ZERO,
+            next_pass_at: Time::ZERO,
             checkpoints: Checkpoints::new(interval),
         }
     }
 
     /// Starts or restarts a lease.
-    pub(super) fn enter(&mut self, id: LeaseId, timing: Timing, now: Time) {
-        self.leave(id);
+    pub(super) fn insert(&mut self, id: LeaseId, timing: Timing, now: Time) {
+        self.remove(id);
         self.deadlines.insert(id, timing.deadline);
         self.waiting.insert((timing.deadline, id));
         self.checkpoints.schedule(id, timing.ttl, now);
     }
 
     /// Removes a lease.
-    pub(super) fn leave(&mut self, id: LeaseId) {
+    pub(super) fn remove(&mut self, id: LeaseId) {
         if let Some(deadline) = self.deadlines.remove(&id) {
             self.waiting.remove(&(deadline, id));
         }
-        if let Some(retry) = self.retries.remove(&id) {
-            self.in_flight.remove(&(retry, id));
+        if let Some(retry_at) = self.retries.remove(&id) {
+            self.in_flight.remove(&(retry_at, id));
         }
-        self.checkpoints.leave(id);
+        self.checkpoints.remove(id);
     }
 
     /// Whole seconds left, rounded towards 0.
@@ -134,25 +139,28 @@ impl Expiry {
         self.waiting.insert((deadline, id));
     }
 
-    /// Keeps a lease expired that this member reported as primary before: the log may revoke it.
-    fn keep_ended(&mut self, id: LeaseId, before: &Self) -> bool {
-        let (Some(&deadline), Some(&retry)) = (before.deadlines.get(&id), before.retries.get(&id))
+    /// Copies a lease's revoke from `before`, if one is in flight, and returns whether it did. Such
+    /// a lease must stay expired: the revoke may still be applied, and would undo a renewal.
+    fn inherit_revoke(&mut self, id: LeaseId, before: &Self) -> bool {
+        let (Some(&deadline), Some(&retry_at)) =
+            (before.deadlines.get(&id), before.retries.get(&id))
         else {
             return false;
         };
         self.deadlines.insert(id, deadline);
-        self.launch(id, retry);
+        self.mark_in_flight(id, retry_at);
         true
     }
 
-    fn launch(&mut self, id: LeaseId, retry: Time) {
-        self.retries.insert(id, retry);
-        self.in_flight.insert((retry, id));
+    fn mark_in_flight(&mut self, id: LeaseId, retry_at: Time) {
+        debug_assert!(self.deadlines.contains_key(&id), "the unknown lease {id} is being revoked");
+        self.retries.insert(id, retry_at);
+        self.in_flight.insert((retry_at, id));
     }
 
     /// Returns expired leases: first those whose revoke was lost, then others while there is room
     /// in flight.
-    fn take_expired(&mut self, now: Time, max: usize, retry: Time) -> Vec<LeaseId> {
+    fn take_expired(&mut self, now: Time, max: usize, retry_at: Time) -> Vec<LeaseId> {
         let mut expired = Vec::new();
         while expired.len() < max
             && let Some(&(at, id)) = self.in_flight.first().filter(|(at, _)| *at <= now)
@@ -160,6 +168,8 @@ impl Expiry {
             self.in_flight.remove(&(at, id));
             expired.push(id);
         }
+        // Back-pressure: if revokes are slow to be applied, further ones would only fill the log
+        // ahead of the requests of clients.
         let room = REVOKES_PER_PASS_MAX.saturating_sub(self.in_flight.len()).min(max);
         while expired.len() < room
             && let Some(&(at, id)) = self.waiting.first().filter(|(at, _)| *at <= now)
@@ -168,42 +178,47 @@ impl Expiry {
             expired.push(id);
         }
         for &id in &expired {
-            self.launch(id, retry);
+            self.mark_in_flight(id, retry_at);
         }
         expired
     }
 
     fn wake(&self) -> Option<Wake> {
         let has_room = self.in_flight.len() < REVOKES_PER_PASS_MAX;
+        // Without room a pass could not take the lease, and the timer would stay due.
         let waiting = self.waiting.first().filter(|_| has_room);
         let due = [waiting, self.in_flight.first()].into_iter().flatten().map(|(at, _)| *at).min();
-        let expiry = due.map(|at| Wake { at: at.max(self.next_pass), timer: "lease expiry" });
+        let expiry = due.map(|at| Wake { at: at.max(self.next_pass_at), timer: "lease expiry" });
         Wake::earlier(expiry, self.checkpoints.wake())
     }
 
     pub(super) fn check_invariants(&self, lessor: &Lessor, now: Time) {
-        let Self { deadlines, waiting, in_flight, retries, next_pass, checkpoints } = self;
+        let Self { deadlines, waiting, in_flight, retries, next_pass_at, checkpoints } = self;
         let timer = Timer::new(now, lessor.poll_timeout());
         let leases = &lessor.leases;
         assert!(
             deadlines.keys().eq(leases.keys()),
             "not all leases, or others, have {deadlines:?}"
         );
-        let queued = (waiting.len() + in_flight.len(), retries.len());
+        let revokes = retries.len();
+        let queued = (waiting.len() + in_flight.len(), revokes);
         assert_eq!(queued, (leases.len(), in_flight.len()), "the expiry queues miscount leases");
-        assert!(in_flight.len() <= REVOKES_PER_PASS_MAX, "{} revokes are in flight", queued.1);
-        assert!(*next_pass <= now + PASS_INTERVAL, "no lease expires before {next_pass}");
+        assert!(in_flight.len() <= REVOKES_PER_PASS_MAX, "{} revokes are in flight", revokes);
+        assert!(*next_pass_at <= now + PASS_INTERVAL, "no lease expires before {next_pass_at}");
         for (&id, &deadline) in deadlines {
-            if let Some(&retry) = retries.get(&id) {
+            if let Some(&retry_at) = retries.get(&id) {
                 assert!(deadline <= now, "lease {id} is being revoked, but lasts until {deadline}");
-                assert!(in_flight.contains(&(retry, id)), "the revoke of lease {id} has no retry");
+                assert!(
+                    in_flight.contains(&(retry_at, id)),
+                    "the revoke of lease {id} has no retry"
+                );
                 let span = lessor.retry_after.max(PASS_INTERVAL);
-                timer.check_deadline("the retry of a revoke", retry.max(*next_pass), span);
+                timer.check_deadline("the retry of a revoke", retry_at.max(*next_pass_at), span);
                 continue;
             }
             assert!(waiting.contains(&(deadline, id)), "lease {id} is not queued for {deadline}");
             if in_flight.len() < REVOKES_PER_PASS_MAX {
-                timer.check_covers("the expiry of a lease", deadline.max(*next_pass));
+                timer.check_covers("the expiry of a lease", deadline.max(*next_pass_at));
             }
         }
         checkpoints.check_invariants(lessor, self, timer);
@@ -222,19 +237,21 @@ impl Lessor {
         let mut timings: Vec<(LeaseId, Timing)> =
             self.leases.iter().map(|(&id, lease)| (id, timing(lease))).collect();
         timings.sort_by_key(|(id, timing)| (timing.deadline, *id));
-        spread(&mut timings);
+        // All leases restart at the same instant, so those with equal TTLs would expire together.
+        spread_deadlines(&mut timings);
         let mut expiry = Expiry::new(self.checkpoint_interval);
+        // A primary is promoted again when it wakes from a pause. Its proposals are still valid.
         let before = self.expiry.take();
         for (id, timing) in timings {
-            if !before.as_ref().is_some_and(|before| expiry.keep_ended(id, before)) {
-                expiry.enter(id, timing, now);
+            if !before.as_ref().is_some_and(|before| expiry.inherit_revoke(id, before)) {
+                expiry.insert(id, timing, now);
             }
         }
         if let Some(before) = before {
-            expiry.checkpoints.take_over(before.checkpoints);
+            expiry.checkpoints.inherit_in_flight(before.checkpoints);
         }
         self.expiry = Some(expiry);
-        self.plan_all_overdue(now);
+        self.plan_all_overdue_checkpoints(now);
     }
 
     /// Ends this member's time as primary: nothing expires here.
@@ -256,29 +273,31 @@ impl Lessor {
         let expiry = self.expiry.as_mut().ok_or(Refusal::NotLeader)?;
         let lease = self.leases.get(&id).ok_or(Refusal::LeaseNotFound)?;
         let has_expired = expiry.deadline(id).is_some_and(|deadline| deadline <= now);
+        // Its revoke may be in the log already, and would delete the keys after the renewal.
         if has_expired {
             return Ok(Renewal::Expired);
         }
-        // Never shortens what the promotion granted: the previous leader may renew the lease a
-        // moment later, and its promise relies on that extension.
+        // A renewal never shortens the extension of a new primary. The deposed leader may still
+        // acknowledge a renewal a moment later, and only that extension covers it.
         let ttl = lease.ttl;
         let deadline = expiry.deadline(id).unwrap_or(now).max(now + seconds(ttl));
-        let is_cut_short = lease.remaining > 0 || expiry.checkpoints.is_in_flight(id);
-        let keeps_time = self.elections.is_some();
-        if is_cut_short {
+        let needs_clear = lease.has_checkpoint() || expiry.checkpoints.is_in_flight(id);
+        let has_overdue_checkpoints = self.elections.is_some();
+        if needs_clear {
             crate::probe!("renewal of a checkpointed lease");
-            // A checkpoint that came behind the clear would make the renewal time out.
+            // Postpones the next checkpoint. If it came right behind the clear, the renewal would
+            // have to wait again, and time out.
             expiry.checkpoints.schedule(id, ttl, now);
-            if keeps_time {
-                // The renewal has come in time, however long the clear takes.
+            if has_overdue_checkpoints {
+                // The renewal came in time, so the lease must not expire while the clear commits.
                 expiry.renew(id, deadline);
             }
             return Ok(Renewal::ClearFirst);
         }
         expiry.renew(id, deadline);
-        if keeps_time {
+        if has_overdue_checkpoints {
             expiry.checkpoints.schedule(id, ttl, now);
-            self.plan_overdue(id, now);
+            self.plan_overdue_checkpoint(id, now);
         }
         Ok(Renewal::Renewed { ttl })
     }
@@ -286,13 +305,13 @@ impl Lessor {
     /// Returns up to `max` expired leases, whose revokes must be proposed; none between two passes.
     /// Each is reported again if it still exists after the retry time.
     pub fn expired(&mut self, now: Time, max: usize) -> Vec<LeaseId> {
-        let retry = now + self.retry_after;
-        let Some(expiry) = self.expiry.as_mut().filter(|expiry| expiry.next_pass <= now) else {
+        let retry_at = now + self.retry_after;
+        let Some(expiry) = self.expiry.as_mut().filter(|expiry| expiry.next_pass_at <= now) else {
             return Vec::new();
         };
-        let expired = expiry.take_expired(now, max.min(REVOKES_PER_PASS_MAX), retry);
+        let expired = expiry.take_expired(now, max.min(REVOKES_PER_PASS_MAX), retry_at);
         if !expired.is_empty() {
-            expiry.next_pass = now + PASS_INTERVAL;
+            expiry.next_pass_at = now + PASS_INTERVAL;
         }
         expired
     }
@@ -300,9 +319,9 @@ impl Lessor {
     /// Handles a failed proposal to revoke a lease: it is due again at the next pass.
     pub fn on_revoke_failed(&mut self, id: LeaseId, now: Time) {
         let Some(expiry) = &mut self.expiry else { return };
-        if let Some(retry) = expiry.retries.get(&id).copied() {
-            expiry.in_flight.remove(&(retry, id));
-            expiry.launch(id, now);
+        if let Some(retry_at) = expiry.retries.get(&id).copied() {
+            expiry.in_flight.remove(&(retry_at, id));
+            expiry.mark_in_flight(id, now);
         }
     }
 
@@ -314,10 +333,11 @@ impl Lessor {
 }
 
 /// Postpones deadlines until no second has too many of them. They must be sorted, and stay so.
-fn spread(timings: &mut [(LeaseId, Timing)]) {
+fn spread_deadlines(timings: &mut [(LeaseId, Timing)]) {
     for n in EXPIRIES_PER_SECOND_MAX..timings.len() {
-        let least = timings[n - EXPIRIES_PER_SECOND_MAX].1.deadline + Duration::from_secs(1);
-        let timing = &mut timings[n].1;
-        timing.deadline = timing.deadline.max(least);
+        let (_, window_start) = timings[n - EXPIRIES_PER_SECOND_MAX];
+        let earliest = window_start.deadline + Duration::from_secs(1);
+        let (_, timing) = &mut timings[n];
+        timing.deadline = timing.deadline.max(earliest);
     }
 }

@@ -1,4 +1,6 @@
-//! The leases and their keys: equal on all members.
+//! The replicated half of the lessor: leases and their keys, which are equal on all members.
+//!
+//! The *primary* is the leader's lessor. Only it has deadlines (`expiry.rs`).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -9,7 +11,7 @@ use prost::Message;
 use quorate_proto::leasepb;
 
 use super::expiry::{Expiry, Timing};
-use super::overdue::Elections;
+use super::overdue::RecentElections;
 use crate::error::{Refusal, StorageFault};
 use crate::ids::{LeaseId, LogIndex};
 use crate::invariants::is_affordable;
@@ -22,17 +24,20 @@ use crate::time::{Duration, Time};
 /// All leases a member knows. See the [module](super).
 #[derive(Debug)]
 pub struct Lessor {
+    /// Shorter TTLs are raised to this many seconds.
     pub(super) ttl_min: i64,
+    /// The time after which the revoke of an expired lease is proposed again.
     pub(super) retry_after: Duration,
     pub(super) checkpoint_interval: Duration,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
-    /// Their IDs again, for views.
+    /// The IDs of `leases`, in a set that published views share.
     pub(crate) ids: LeaseIds,
+    /// The lease of each attached key.
     pub(super) keys: BTreeMap<Bytes, LeaseId>,
     /// Present on the primary.
     pub(super) expiry: Option<Expiry>,
     /// Present if overdue leases get checkpoints.
-    pub(super) elections: Option<Elections>,
+    pub(super) elections: Option<RecentElections>,
 }
 
 /// One lease.
@@ -41,16 +46,20 @@ pub(super) struct Lease {
     /// TTL as granted, in seconds.
     pub(super) ttl: i64,
     /// Remaining TTL at the last checkpoint, in seconds; 0 if there is none.
-    pub(super) remaining: i64,
+    pub(super) checkpointed_ttl: i64,
     /// The log index of its grant; 0 if that is not kept.
-    granted: LogIndex,
+    grant_index: LogIndex,
     pub(super) keys: BTreeSet<Bytes>,
 }
 
 impl Lease {
-    /// Seconds that a new primary grants.
-    pub(super) fn full_ttl(&self) -> i64 {
-        if self.remaining > 0 { self.remaining } else { self.ttl }
+    pub(super) const fn has_checkpoint(&self) -> bool {
+        self.checkpointed_ttl > 0
+    }
+
+    /// The seconds with which a new primary restarts this lease, before its extension.
+    pub(super) fn restart_ttl(&self) -> i64 {
+        if self.has_checkpoint() { self.checkpointed_ttl } else { self.ttl }
     }
 }
 
@@ -100,8 +109,8 @@ pub struct Holding<'a> {
 }
 
 impl Lessor {
-    /// Loads the rows of the lease table. TTLs below `ttl_min` seconds are raised to it. A revoke
-    /// that was not applied `retry_after` its lease was reported expired is due again.
+    /// Loads the rows of the lease table. TTLs below `ttl_min` seconds are raised to it. An expired
+    /// lease is reported again if its revoke is not applied within `retry_after`.
     ///
     /// Attached keys are not stored here: attach them again from the live keys.
     pub fn open(
@@ -137,10 +146,11 @@ impl Lessor {
         self.grant_at(LogIndex(0), id, ttl, now)
     }
 
-    /// Grants a lease that keeps the log index of its grant, unless that is 0.
+    /// Grants a lease, and stores the log index of its grant, unless that is 0. A client may reuse
+    /// an ID, and the index tells the new lease from the old one.
     pub(crate) fn grant_at(
         &mut self,
-        granted: LogIndex,
+        grant_index: LogIndex,
         id: LeaseId,
         ttl: i64,
         now: Time,
@@ -154,28 +164,33 @@ impl Lessor {
         if self.leases.contains_key(&id) {
             return Err(Refusal::LeaseExist);
         }
-        let lease =
-            Lease { ttl: ttl.max(self.ttl_min), remaining: 0, granted, keys: BTreeSet::new() };
+        let lease = Lease {
+            ttl: ttl.max(self.ttl_min),
+            checkpointed_ttl: 0,
+            grant_index,
+            keys: BTreeSet::new(),
+        };
         if let Some(expiry) = &mut self.expiry {
-            expiry.enter(id, Timing::of(&lease, now), now);
+            expiry.insert(id, Timing::of(&lease, now), now);
         }
         let grant = Grant { id, ttl: lease.ttl, write: encode_row(id, &lease) };
         self.leases.insert(id, lease);
         self.ids.set(id, true);
-        self.plan_overdue(id, now);
+        self.plan_overdue_checkpoint(id, now);
         Ok(grant)
     }
 
     /// The log index of a lease's grant; 0 if it is not kept, or if there is no such lease.
     pub(crate) fn grant_index(&self, id: LeaseId) -> LogIndex {
-        self.leases.get(&id).map_or(LogIndex(0), |lease| lease.granted)
+        self.leases.get(&id).map_or(LogIndex(0), |lease| lease.grant_index)
     }
 
     /// Forgets the log indexes of all grants. Returns the rows to store.
     pub(crate) fn forget_grant_indexes(&mut self) -> Vec<Write> {
-        let with_index = self.leases.iter_mut().filter(|(_, lease)| lease.granted > LogIndex(0));
+        let with_index =
+            self.leases.iter_mut().filter(|(_, lease)| lease.grant_index > LogIndex(0));
         let forget = |(id, lease): (&LeaseId, &mut Lease)| {
-            lease.granted = LogIndex(0);
+            lease.grant_index = LogIndex(0);
             encode_row(*id, lease)
         };
         with_index.map(forget).collect()
@@ -189,7 +204,7 @@ impl Lessor {
             self.keys.remove(key);
         }
         if let Some(expiry) = &mut self.expiry {
-            expiry.leave(id);
+            expiry.remove(id);
         }
         let write = Write { table: Table::Lease, key: row_key(id), value: None };
         Ok(Revocation { keys: lease.keys.into_iter().collect(), write })
@@ -249,8 +264,8 @@ impl Lessor {
     /// The replicated state of all leases, by id.
     pub fn holdings(&self) -> impl Iterator<Item = Holding<'_>> {
         self.leases.iter().map(|(&id, lease)| {
-            let Lease { ttl, remaining, keys, .. } = lease;
-            Holding { id, ttl: *ttl, remaining: *remaining, keys }
+            let Lease { ttl, checkpointed_ttl, keys, .. } = lease;
+            Holding { id, ttl: *ttl, remaining: *checkpointed_ttl, keys }
         })
     }
 
@@ -280,8 +295,8 @@ impl Lessor {
         Ok(TimeToLive { ttl, granted: lease.ttl, keys })
     }
 
-    /// Panics if leases, keys, deadlines and timers disagree. The more leases and keys there are,
-    /// the fewer instants have a check.
+    /// Panics if leases, keys, deadlines and timers disagree. With many leases and keys, most
+    /// calls skip the check, to bound its cost.
     pub fn check_invariants(&self, now: Time) {
         if !is_affordable(8 * self.leases.len() + 4 * self.keys.len(), now) {
             return;
@@ -307,9 +322,10 @@ fn row_key(id: LeaseId) -> Bytes {
 }
 
 pub(super) fn encode_row(id: LeaseId, lease: &Lease) -> Write {
-    let row = leasepb::Lease { id: id.get(), ttl: lease.ttl, remaining_ttl: lease.remaining };
-    let granted = Some(lease.granted).filter(|index| *index > LogIndex(0));
-    let value = Some(grant_indexes::append(&row.encode_to_vec(), granted));
+    let row =
+        leasepb::Lease { id: id.get(), ttl: lease.ttl, remaining_ttl: lease.checkpointed_ttl };
+    let grant_index = Some(lease.grant_index).filter(|index| *index > LogIndex(0));
+    let value = Some(grant_indexes::append(&row.encode_to_vec(), grant_index));
     Write { table: Table::Lease, key: row_key(id), value }
 }
 
@@ -321,6 +337,6 @@ fn load_row(key: &Bytes, value: &Bytes, ttl_min: i64) -> Result<(LeaseId, Lease)
         return Err(fault("holds another lease"));
     }
     let ttl = row.ttl.max(ttl_min);
-    let granted = grant_indexes::load(value).next().unwrap_or(LogIndex(0));
-    Ok((id, Lease { ttl, remaining: row.remaining_ttl, granted, keys: BTreeSet::new() }))
+    let grant_index = grant_indexes::load(value).next().unwrap_or(LogIndex(0));
+    Ok((id, Lease { ttl, checkpointed_ttl: row.remaining_ttl, grant_index, keys: BTreeSet::new() }))
 }

@@ -27,8 +27,9 @@
 //!
 //! A lease that is overdue for renewal gets frequent checkpoints and no extension (`overdue.rs`).
 //!
-//! A renewal is exact even across a change of leaders: if the lease has a checkpoint, or one may
-//! be on its way, it must be cleared by an applied entry before the renewal is acknowledged.
+//! A *checkpoint* is a log entry with a lease's remaining TTL, and a *clear* is a checkpoint of 0
+//! seconds, which removes it. If a lease has a checkpoint, or one is proposed, a clear must be
+//! applied before a renewal is acknowledged. Otherwise the next leader would undo the renewal.
 //!
 //! Invariants
 //! - A lease is never reported expired before its deadline, nor by a member that is not primary.

@@ -15,7 +15,7 @@ use crate::time::Duration;
 /// Bound of the timers of consensus, far below the point at which their multiples overflow.
 const TIMER_MAX: Duration = Duration::from_secs(365 * 86_400);
 
-/// A member's identity, timing and limits. Shared by both machines.
+/// A member's identity, timing and limits. Shared by both state machines.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {

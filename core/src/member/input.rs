@@ -1,4 +1,4 @@
-//! All inputs of a member: one enum for each machine.
+//! All inputs of a member: one enum for each state machine.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -216,7 +216,7 @@ super::inputs! {
             /// Untrusted.
             correction: Correction,
         },
-        /// A read outside of this machine found stored data to be damaged.
+        /// A read outside of this state machine found stored data to be damaged.
         Damaged {
             /// The fault.
             fault: StorageFault,

@@ -1,9 +1,9 @@
-//! A member's two machines, and all that enters and leaves them.
+//! A member's two state machines, and all that enters and leaves them.
 //!
 //! # Duties of a shell
 //!
-//! A shell gives a machine any number of inputs, and then takes all its outputs, which is called a
-//! drain. It executes them in their order, and keeps these rules:
+//! A shell gives a state machine any number of inputs, and then takes all its outputs, which is
+//! called a drain. It executes them in their order, and keeps these rules:
 //!
 //! 1. It publishes the view of a drain before the answers of that drain reach clients, and before
 //!    its messages reach the replica. Both may precede [`StateOutput::Publish`] among the outputs.
@@ -20,7 +20,8 @@
 //! Every type here can grow without breaking a shell:
 //!
 //! - Start a [`Config`] from its default, and set fields.
-//! - Forward [`ToState`] and [`ToReplica`] to the other machine, in order, without looking inside.
+//! - Forward [`ToState`] and [`ToReplica`] to the other state machine, in order, without looking
+//!   inside.
 //! - Ignore an output that you do not know. A later release emits one that must be executed only if
 //!   a new setting asks for it.
 

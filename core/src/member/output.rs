@@ -1,5 +1,5 @@
-//! All outputs of a member: one enum for each machine. An output that must wait for durable data is
-//! emitted only afterwards. [`member`](super) has the rules for their execution.
+//! All outputs of a member: one enum for each state machine. An output that must wait for durable
+//! data is emitted only afterwards. [`member`](super) has the rules for their execution.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -1,5 +1,5 @@
-//! The messages between a member's two machines. A shell forwards them in order, and needs none of
-//! their variants. Only the simulator and tests look inside.
+//! The messages between a member's two state machines. A shell forwards them in order, and needs
+//! none of their variants. Only the simulator and tests look inside.
 
 use alloc::vec::Vec;
 

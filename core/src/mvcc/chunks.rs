@@ -156,13 +156,13 @@ impl Chunk for Encoded {
 }
 
 /// Why a step stopped looking at keys.
-enum Stop {
+enum StopReason {
     /// The next key, which belongs to another chunk or another step.
     At(Bytes),
     Fault(StorageFault),
 }
 
-impl Stop {
+impl StopReason {
     fn at(key: &[u8]) -> Self {
         Self::At(Bytes::copy_from_slice(key))
     }
@@ -242,8 +242,8 @@ impl<C: Chunk> Chunks<C> {
         }
         match self.read(view) {
             None => Ok(Step::Last(self.last(view, false))),
-            Some(Stop::Fault(fault)) => Err(fault.into()),
-            Some(Stop::At(next)) => {
+            Some(StopReason::Fault(fault)) => Err(fault.into()),
+            Some(StopReason::At(next)) => {
                 self.keys.begin_at(next);
                 Ok(self.pause(view))
             }
@@ -251,7 +251,7 @@ impl<C: Chunk> Chunks<C> {
     }
 
     /// Fills the chunk as far as one step may; returns `None` if there are no more keys.
-    fn read(&mut self, view: &KvView) -> Option<Stop> {
+    fn read(&mut self, view: &KvView) -> Option<StopReason> {
         let keys = self.keys.clone();
         let limit = Some(self.sent.saturating_add(self.keys_left));
         let listing = Listing { view, keys: &keys, main: self.main, limit };
@@ -269,15 +269,15 @@ impl<C: Chunk> Chunks<C> {
         listing: &Listing<'_>,
         live: &Live<'_>,
         left: &mut StepBudget,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), StopReason> {
         if self.take_together(listing, live, left)? {
             return Ok(());
         }
         for (key, version) in live.iter() {
             if self.is_full() || left.is_nothing() {
-                return Err(Stop::at(key));
+                return Err(StopReason::at(key));
             }
-            let bytes = self.take(listing, key, version).map_err(Stop::Fault)?;
+            let bytes = self.take(listing, key, version).map_err(StopReason::Fault)?;
             left.take(1, bytes);
         }
         Ok(())
@@ -289,7 +289,7 @@ impl<C: Chunk> Chunks<C> {
         listing: &Listing<'_>,
         live: &Live<'_>,
         left: &mut StepBudget,
-    ) -> Result<bool, Stop> {
+    ) -> Result<bool, StopReason> {
         if self.keys_only || self.chunk.fields().is_none() || self.is_full() || left.is_nothing() {
             return Ok(false);
         }
@@ -299,9 +299,9 @@ impl<C: Chunk> Chunks<C> {
         }
         if named.keys > left.keys && left.keys < CHUNK_STEP_KEYS_MAX {
             // The next step has room for all.
-            return live.iter().next().map_or(Ok(false), |(key, _)| Err(Stop::at(key)));
+            return live.iter().next().map_or(Ok(false), |(key, _)| Err(StopReason::at(key)));
         }
-        let Some(fields) = listing.fields(live, &named).map_err(Stop::Fault)? else {
+        let Some(fields) = listing.fields(live, &named).map_err(StopReason::Fault)? else {
             return Ok(false);
         };
         if let Some(all) = self.chunk.fields() {

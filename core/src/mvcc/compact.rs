@@ -14,9 +14,10 @@ use crate::ids::Revision;
 use crate::schema::meta;
 use crate::storage::{Table, Write};
 
-/// A compaction leaves a hash, which reads the whole store, if there are at most so many keys, or
-/// no more than the revisions that it drops. Otherwise its cost would follow the store's size.
-const HASHED_KEYS: u64 = 10_000;
+/// A compaction computes a hash only if the store has at most this many keys, or no more keys than
+/// the compaction drops revisions. A hash reads the whole store, so a small compaction of a large
+/// store would otherwise be expensive.
+const HASHED_KEYS_MAX: u64 = 10_000;
 
 /// A compaction under way.
 #[derive(Debug)]
@@ -55,8 +56,12 @@ impl Compaction {
 
     pub(super) fn check_invariants(&self, compacted: i64) {
         let Self { target, queued, .. } = *self;
-        let is_aimed = queued.unwrap_or(target) == compacted && queued.is_none_or(|it| it > target);
-        assert!(is_aimed, "{compacted} is compacted, but {target} and {queued:?} are under way");
+        let is_consistent =
+            queued.unwrap_or(target) == compacted && queued.is_none_or(|it| it > target);
+        assert!(
+            is_consistent,
+            "{compacted} is compacted, but {target} and {queued:?} are under way"
+        );
     }
 }
 
@@ -75,12 +80,13 @@ impl Mvcc {
             Some(running) => running.queued = Some(target),
             None => {
                 let changes = (target - self.now.compacted.max(0)).unsigned_abs();
-                let hash = (self.now.index.live() <= changes.max(HASHED_KEYS))
+                let hash = (self.now.index.live() <= changes.max(HASHED_KEYS_MAX))
                     .then(|| HashWalk::before_compaction(self.now.clone(), target));
                 self.compaction = Some(Compaction { hash, ..Compaction::resumed(target) });
             }
         }
         self.now.compacted = target;
+        // With this row, a restart refuses the same reads, and resumes the removals.
         Ok(alloc::vec![meta::encode_revision(meta::SCHEDULED_COMPACT, target)])
     }
 
@@ -93,7 +99,7 @@ impl Mvcc {
 
     /// Whether [`compact_slice`](Self::compact_slice) has anything to do.
     pub fn is_compacting(&self) -> bool {
-        self.compaction.is_some() || self.metadata_table.is_renewing() || self.is_sizing()
+        self.compaction.is_some() || self.metadata_table.is_rewriting() || self.is_sizing()
     }
 
     /// Continues the running compaction, if any: hashes or removes up to `work_max` records, of
@@ -103,7 +109,9 @@ impl Mvcc {
         if self.is_sizing() {
             return self.size_slice(work_max).map(|()| Some(Slice::default()));
         }
-        let Some(running) = &mut self.compaction else { return self.renew_key_metadata(work_max) };
+        let Some(running) = &mut self.compaction else {
+            return self.rewrite_key_metadata(work_max);
+        };
         if let Some(hash) = &mut running.hash
             && !hash.is_finished()
         {
@@ -124,12 +132,13 @@ impl Mvcc {
         Ok(Some(slice))
     }
 
-    fn renew_key_metadata(&mut self, work_max: usize) -> Result<Option<Slice>, StorageFault> {
-        if !self.metadata_table.is_renewing() {
+    fn rewrite_key_metadata(&mut self, work_max: usize) -> Result<Option<Slice>, StorageFault> {
+        if !self.metadata_table.is_rewriting() {
             return Ok(None);
         }
         let snapshot = self.now.records.snapshot();
-        let writes = self.metadata_table.renew(snapshot.as_ref(), &self.now.index, work_max)?;
+        let writes =
+            self.metadata_table.rewrite_next(snapshot.as_ref(), &self.now.index, work_max)?;
         Ok(Some(Slice { writes, finished: None }))
     }
 

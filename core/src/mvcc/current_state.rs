@@ -50,7 +50,8 @@ impl Mvcc {
         let compacted = finished.max(scheduled);
         let records = Records::new(snapshot, i64::MAX);
         let (index, metadata_table, newest) = load_index(&records, key_metadata_max, show)?;
-        // After a compaction of everything the newest record may be older than it.
+        // The newest records may be tombstones that a compaction has removed. The revision must not
+        // go back because of that.
         let revision = newest.max(compacted).max(1);
         let records = records.with_stored(revision);
         let now = KvView { revision, compacted, index, records, hashes: Arc::default() };
@@ -124,7 +125,7 @@ impl Mvcc {
             unstored += u64::from(version.at.main > stored);
         });
         // A compaction may remove versions before they are stored.
-        let fits = unstored == in_memory || unstored < in_memory && *compacted > stored;
+        let fits = unstored == in_memory || (unstored < in_memory && *compacted > stored);
         assert!(fits, "{unstored} versions are not stored, but {in_memory} records are in memory");
         versions
     }
@@ -154,20 +155,21 @@ fn load_index(
     };
     let snapshot = records.snapshot();
     let flushed = snapshot.flushed_until(Table::Key).map(|key| RowKey::parse(&key)).transpose()?;
-    let unproven = flushed.map_or(RevisionKey::first_of(0), |row| row.at.next());
-    let mut named = Checksum::default();
-    let mut there = Checksum::default();
+    // Records after this one were replayed from the store's journal.
+    let first_replayed = flushed.map_or(RevisionKey::first_of(0), |row| row.at.next());
+    let mut in_metadata = Checksum::default();
+    let mut in_store = Checksum::default();
     let (mut metadata_table, covered) =
         KeyMetadataTable::load(snapshot.as_ref(), key_metadata_max, &mut |key_metadata| {
-            if key_metadata.row.at >= unproven {
-                named.add_record(key_metadata.row);
+            if key_metadata.row.at >= first_replayed {
+                in_metadata.add_record(key_metadata.row);
             }
             note(key_metadata);
         })?;
     let from = covered.map_or(RevisionKey::first_of(0), RevisionKey::next);
-    records.scan(from.min(unproven), i64::MAX - 1, &mut |row, stored| {
+    records.scan(from.min(first_replayed), i64::MAX - 1, &mut |row, stored| {
         if row.at < from {
-            there.add_record(row);
+            in_store.add_record(row);
             return Ok(ControlFlow::Continue(()));
         }
         let key_metadata = record::load_key_metadata(row, stored)?;
@@ -175,7 +177,7 @@ fn load_index(
         note(&key_metadata);
         Ok(ControlFlow::Continue(()))
     })?;
-    there.check_named(&named)?;
+    in_store.check_named(&in_metadata)?;
     Ok((builder.finish(), metadata_table, newest))
 }
 
@@ -189,7 +191,7 @@ const BUILDER_BYTES_MAX: usize = 64 << 20;
 #[derive(Default)]
 struct IndexBuilder {
     index: Index,
-    settled: usize,
+    versions_indexed: usize,
     /// The keys of the batch, concatenated, in order of revisions.
     keys: Vec<u8>,
     /// The end of each key in `keys`, and its version.
@@ -206,14 +208,15 @@ impl IndexBuilder {
         };
         self.keys.extend_from_slice(key);
         self.waiting.push((self.keys.len(), version));
-        let many = (self.settled / 4).clamp(BUILDER_KEYS_MIN, BUILDER_KEYS_MAX);
-        if self.waiting.len() >= many || self.keys.len() >= BUILDER_BYTES_MAX {
-            self.settle();
+        let batch_keys_max = (self.versions_indexed / 4).clamp(BUILDER_KEYS_MIN, BUILDER_KEYS_MAX);
+        if self.waiting.len() >= batch_keys_max || self.keys.len() >= BUILDER_BYTES_MAX {
+            self.flush();
         }
     }
 
-    /// Sorts the batch by key, stably, and indexes it.
-    fn settle(&mut self) {
+    /// Sorts the batch by key and indexes it. The sort is stable, because the versions of one key
+    /// must stay in the order of their revisions.
+    fn flush(&mut self) {
         let key = |place: usize| {
             let start = place.checked_sub(1).map_or(0, |before| self.waiting[before].0);
             &self.keys[start..self.waiting[place].0]
@@ -221,16 +224,18 @@ impl IndexBuilder {
         // The first bytes after the shared prefix decide most comparisons.
         let first = |place| (leading_number(&key(place)[self.shared..]), place);
         let mut order: Vec<_> = (0..self.waiting.len()).map(first).collect();
-        order.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| key(a.1).cmp(key(b.1))));
+        order.sort_by(|(a_lead, a), (b_lead, b)| {
+            a_lead.cmp(b_lead).then_with(|| key(*a).cmp(key(*b)))
+        });
         let sorted = order.iter().map(|(_, place)| (key(*place), self.waiting[*place].1));
         self.index.push_sorted(sorted);
-        self.settled += self.waiting.len();
+        self.versions_indexed += self.waiting.len();
         self.waiting.clear();
         self.keys.clear();
     }
 
     fn finish(mut self) -> Index {
-        self.settle();
+        self.flush();
         self.index
     }
 }

@@ -36,18 +36,18 @@ pub struct KvHash {
 
 /// The records that etcd counts as needed; its two rules differ in one point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Needed {
+enum RetentionRule {
     /// Records that reads need.
-    ByReads,
+    NeededByReads,
     /// Records that a compaction keeps: tombstones exactly at its revision too.
-    ByCompaction,
+    KeptByCompaction,
 }
 
 /// A hash being taken, in steps.
 pub(super) struct HashWalk {
     view: KvView,
     until: i64,
-    needed: Needed,
+    needed: RetentionRule,
     /// Whether any record at all is needed, once known. If none is, all are hashed.
     needs_any: Option<bool>,
     next: Option<RevisionKey>,
@@ -69,7 +69,7 @@ impl KvView {
         if until > self.revision {
             return Err(Refusal::FutureRev.into());
         }
-        let mut walk = HashWalk::new(self.clone(), until, Needed::ByReads);
+        let mut walk = HashWalk::new(self.clone(), until, RetentionRule::NeededByReads);
         walk.walk(usize::MAX)?;
         Ok(walk.finish())
     }
@@ -103,10 +103,10 @@ impl core::fmt::Debug for HashWalk {
 impl HashWalk {
     /// The hash that a compaction to `target` leaves; `view` is the state before it.
     pub(super) fn before_compaction(view: KvView, target: i64) -> Self {
-        Self::new(view, target, Needed::ByCompaction)
+        Self::new(view, target, RetentionRule::KeptByCompaction)
     }
 
-    fn new(view: KvView, until: i64, needed: Needed) -> Self {
+    fn new(view: KvView, until: i64, needed: RetentionRule) -> Self {
         let mut digest = CASTAGNOLI.digest();
         digest.update(Table::Key.name().as_bytes());
         let next = Some(RevisionKey::default());
@@ -129,7 +129,7 @@ impl HashWalk {
                 return Ok(ControlFlow::Break(()));
             }
             left = left.saturating_sub(1 + stored.len() / 1024);
-            self.take_in(row, stored)?;
+            self.hash_record(row, stored)?;
             Ok(ControlFlow::Continue(()))
         })
     }
@@ -142,8 +142,10 @@ impl HashWalk {
         }
     }
 
-    fn take_in(&mut self, row: RowKey, stored: &Bytes) -> Result<(), StorageFault> {
+    fn hash_record(&mut self, row: RowKey, stored: &Bytes) -> Result<(), StorageFault> {
         let compacted = self.view.compacted;
+        // etcd skips records only if its set of revisions to keep is not empty. The hash must equal
+        // etcd's, so this does the same.
         if row.at.main <= compacted && !self.is_needed(row, stored)? && self.needs_any()? {
             return Ok(());
         }
@@ -186,7 +188,7 @@ impl HashWalk {
             None => ControlFlow::Continue(()),
         });
         let needs_any = flow.is_break()
-            || (self.needed == Needed::ByCompaction && self.has_tombstone_at_end()?);
+            || (self.needed == RetentionRule::KeptByCompaction && self.has_tombstone_at_end()?);
         self.needs_any = Some(needs_any);
         Ok(needs_any)
     }

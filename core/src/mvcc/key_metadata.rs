@@ -1,9 +1,12 @@
 //! Key metadata: what a start reads instead of the records with their values.
 //!
-//! The metadata of records is stored some rows behind them, many entries to a row; a start reads
-//! the records that have none yet. Compaction removes records one by one all over the store, and
-//! lists them in one row per slice. Their metadata stays until more than half of all entries are
-//! obsolete. Then every row is rewritten, one per slice, and the lists are deleted.
+//! Each record has an *entry* of metadata. Many entries share a row, which is *open* until it is
+//! full, and is stored only then. So a start must still read the newest records themselves.
+//!
+//! Compaction removes records all over the store, in steps called *slices*. To rewrite a row for
+//! each would be costly, so a slice only lists them in one *gone* row. Their entries stay until
+//! more than half of all entries are obsolete. Then every row is rewritten, one per slice, and the
+//! gone rows are deleted.
 //!
 //! ```text
 //!  records   2 3 4 5 6 7 8 9 10 11        a compaction removes 3 and 5
@@ -21,7 +24,7 @@
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::vec::Vec;
-use core::ops::ControlFlow;
+use core::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
@@ -45,14 +48,14 @@ pub(super) struct KeyMetadataTable {
     count: u64,
     /// Number of removed records that have or had metadata.
     gone: u64,
-    /// The rows that list them: the first number, and the one after the last.
-    gone_rows: (u64, u64),
-    renewal: Option<Renewal>,
+    /// The numbers of the rows that list them.
+    gone_rows: Range<u64>,
+    rewrite: Option<TableRewrite>,
 }
 
 /// A rewrite of all rows, one after the other.
 #[derive(Debug)]
-struct Renewal {
+struct TableRewrite {
     /// Where to look for the next row; `None` after the last.
     cursor: Option<Bytes>,
     /// The last row to rewrite.
@@ -72,7 +75,7 @@ impl KeyMetadataTable {
     pub(super) fn load(
         snapshot: &dyn StateRead,
         records_max: usize,
-        show: &mut dyn FnMut(&KeyMetadata<'_>),
+        visit: &mut dyn FnMut(&KeyMetadata<'_>),
     ) -> Result<(Self, Option<RevisionKey>), StorageFault> {
         let mut gone = RemovedRecords::load(snapshot)?;
         let mut count = 0;
@@ -83,9 +86,9 @@ impl KeyMetadataTable {
             key_metadata::visit_row(first, row, &mut |key_metadata| {
                 count += 1;
                 if !gone.has(key_metadata.row.at) {
-                    show(key_metadata);
+                    visit(key_metadata);
                 }
-                follows(&mut covered, key_metadata)
+                check_ascending(&mut covered, key_metadata)
             })
             .map(drop)
         })?;
@@ -124,8 +127,8 @@ impl KeyMetadataTable {
         let mut gone: Vec<_> = rows.iter().map(|row| row.at).collect();
         gone.sort_unstable();
         self.gone += gone.len() as u64;
-        let number = self.gone_rows.1;
-        self.gone_rows.1 += 1;
+        let number = self.gone_rows.end;
+        self.gone_rows.end += 1;
         Some(key_metadata::encode_gone(number, gone))
     }
 
@@ -133,17 +136,17 @@ impl KeyMetadataTable {
     /// records removed so far, so the open row must drop their entries too.
     pub(super) fn on_stored(&mut self, snapshot: &dyn StateRead, index: &Index) {
         let is_due = self.gone > self.count.max(self.records_max as u64) / 2;
-        if !is_due || self.renewal.is_some() {
+        if !is_due || self.rewrite.is_some() {
             return;
         }
         let Some(newest) = &self.newest else { return };
         if snapshot.get(Table::KeyMetadata, newest).is_ok_and(|row| row.is_some()) {
             self.open_row
                 .retain(&mut |key_metadata| index.has(key_metadata.key, key_metadata.row.at));
-            self.renewal = Some(Renewal {
+            self.rewrite = Some(TableRewrite {
                 cursor: Some(Bytes::new()),
                 until: newest.clone(),
-                gone_rows_until: self.gone_rows.1,
+                gone_rows_until: self.gone_rows.end,
                 gone: self.gone,
                 count: self.count,
                 kept: 0,
@@ -152,45 +155,47 @@ impl KeyMetadataTable {
         }
     }
 
-    /// Whether [`renew`](Self::renew) has anything to do.
-    pub(super) const fn is_renewing(&self) -> bool {
-        self.renewal.is_some()
+    /// Whether [`rewrite_next`](Self::rewrite_next) has anything to do.
+    pub(super) const fn is_rewriting(&self) -> bool {
+        self.rewrite.is_some()
     }
 
     /// Rewrites the next row with the entries that the index knows. After the last row, deletes up
     /// to `rows_max` lists of removed records, which are obsolete by then.
-    pub(super) fn renew(
+    pub(super) fn rewrite_next(
         &mut self,
         snapshot: &dyn StateRead,
         index: &Index,
         rows_max: usize,
     ) -> Result<Vec<Write>, StorageFault> {
-        let Some(renewal) = &mut self.renewal else { return Ok(Vec::new()) };
-        if let Some(cursor) = renewal.cursor.clone() {
-            return Ok(renewal.step(&cursor, snapshot, index)?.into_iter().collect());
+        let Some(rewrite) = &mut self.rewrite else { return Ok(Vec::new()) };
+        if let Some(cursor) = rewrite.cursor.clone() {
+            return Ok(rewrite.step(&cursor, snapshot, index)?.into_iter().collect());
         }
-        let first = self.gone_rows.0;
-        let end = renewal.gone_rows_until;
+        // The lists are deleted last. If a restart found an old row without them, it would put
+        // removed records back into the index.
+        let first = self.gone_rows.start;
+        let end = rewrite.gone_rows_until;
         let until = end.min(first.saturating_add(rows_max as u64));
-        self.gone_rows.0 = until;
+        self.gone_rows.start = until;
         if until == end {
-            self.finish_renewal();
+            self.finish_rewrite();
         }
         Ok((first..until).map(key_metadata::remove_gone).collect())
     }
 
-    fn finish_renewal(&mut self) {
-        let Some(renewal) = self.renewal.take() else { return };
+    fn finish_rewrite(&mut self) {
+        let Some(rewrite) = self.rewrite.take() else { return };
         crate::probe!("key metadata rewritten");
-        self.gone -= renewal.gone;
-        self.count = self.count - renewal.count + renewal.kept;
-        if self.newest.as_ref() == Some(&renewal.until) {
-            self.newest = renewal.newest;
+        self.gone -= rewrite.gone;
+        self.count = self.count - rewrite.count + rewrite.kept;
+        if self.newest.as_ref() == Some(&rewrite.until) {
+            self.newest = rewrite.newest;
         }
     }
 
     pub(super) fn check_invariants(&self) {
-        let Self { open_row, count, gone, gone_rows: (first, end), .. } = self;
+        let Self { open_row, count, gone, gone_rows: Range { start: first, end }, .. } = self;
         let is_open =
             open_row.count() < self.records_max && open_row.bytes() < KEY_METADATA_BYTES_MAX;
         assert!(is_open, "a full row of key metadata with {} entries is open", open_row.count());
@@ -201,7 +206,7 @@ impl KeyMetadataTable {
                 "the newest key metadata is not noted"
             );
         }
-        let fits = match &self.renewal {
+        let fits = match &self.rewrite {
             None => first <= end && (*gone == 0) == (first == end) && end - first <= *gone,
             Some(it) => {
                 (first..=end).contains(&&it.gone_rows_until)
@@ -209,12 +214,12 @@ impl KeyMetadataTable {
                     && it.count <= *count
             }
         };
-        let renewal = &self.renewal;
-        assert!(fits, "rows {first}..{end} list {gone} of {count} records, with {renewal:?}");
+        let rewrite = &self.rewrite;
+        assert!(fits, "rows {first}..{end} list {gone} of {count} records, with {rewrite:?}");
     }
 }
 
-impl Renewal {
+impl TableRewrite {
     /// Rewrites the first row from `cursor` on.
     fn step(
         &mut self,
@@ -231,9 +236,9 @@ impl Renewal {
             self.cursor = None;
             return Ok(None);
         };
-        let mut is_there =
+        let mut is_in_index =
             |key_metadata: &KeyMetadata<'_>| index.has(key_metadata.key, key_metadata.row.at);
-        let open_row = KeyMetadataRow::kept(&first, &row, &mut is_there)?;
+        let open_row = KeyMetadataRow::kept(&first, &row, &mut is_in_index)?;
         self.cursor = (first < self.until).then(|| [&first[..], &[0]].concat().into());
         self.kept += open_row.count() as u64;
         if open_row.count() > 0 {
@@ -248,18 +253,19 @@ struct RemovedRecords {
     sorted: Vec<RevisionKey>,
     /// How many of them were passed by [`has`](Self::has).
     passed: usize,
-    /// Numbers of the rows that list them: the first, and the one after the last.
-    rows: (u64, u64),
+    /// The numbers of the rows that list them.
+    rows: Range<u64>,
 }
 
 impl RemovedRecords {
     fn load(snapshot: &dyn StateRead) -> Result<Self, StorageFault> {
         let mut sorted = Vec::new();
-        let mut rows = None;
+        let mut rows: Option<Range<u64>> = None;
         visit_rows(snapshot, GONE, &[], &mut |key, value| {
             let number = key_metadata::load_gone(key, value, &mut sorted)?;
             let after = number.saturating_add(1);
-            rows = Some((rows.map_or(number, |(first, _)| first), after));
+            let first = rows.as_ref().map_or(number, |rows| rows.start);
+            rows = Some(first..after);
             Ok(())
         })?;
         sorted.sort_unstable();
@@ -281,20 +287,20 @@ pub fn check_key_metadata(snapshot: &dyn StateRead) -> Result<(), StorageFault> 
     visit_rows(snapshot, &[], GONE, &mut |key, row| {
         let from = covered.map_or(RevisionKey::default(), RevisionKey::next);
         let first = RowKey::parse(key)?.at;
-        let mut told = KeyMetadataRow::at(first);
-        let mut there = KeyMetadataRow::at(first);
+        let mut from_metadata = KeyMetadataRow::at(first);
+        let mut from_records = KeyMetadataRow::at(first);
         key_metadata::visit_row(key, row, &mut |key_metadata| {
             if !gone.has(key_metadata.row.at) {
-                told.push(key_metadata);
+                from_metadata.push(key_metadata);
             }
-            follows(&mut covered, key_metadata)
+            check_ascending(&mut covered, key_metadata)
         })?;
         let until = covered.map_or(from, RevisionKey::next).to_array();
         visit_table(snapshot, Table::Key, &from.to_array(), &until, &mut |row, record| {
-            there.push(&record::load_key_metadata(RowKey::parse(row)?, record)?);
+            from_records.push(&record::load_key_metadata(RowKey::parse(row)?, record)?);
             Ok(())
         })?;
-        if told.into_row() == there.into_row() {
+        if from_metadata.into_row() == from_records.into_row() {
             return Ok(());
         }
         let RevisionKey { main, sub } = first;
@@ -305,7 +311,7 @@ pub fn check_key_metadata(snapshot: &dyn StateRead) -> Result<(), StorageFault> 
 }
 
 /// Checks that entries ascend by revision.
-fn follows(
+fn check_ascending(
     newest: &mut Option<RevisionKey>,
     key_metadata: &KeyMetadata<'_>,
 ) -> Result<(), StorageFault> {
@@ -318,13 +324,13 @@ fn follows(
     }
 }
 
-type VisitRow<'a> = dyn FnMut(&[u8], &Bytes) -> Result<(), StorageFault> + 'a;
+type RowVisitor<'a> = dyn FnMut(&[u8], &Bytes) -> Result<(), StorageFault> + 'a;
 
 fn visit_rows(
     snapshot: &dyn StateRead,
     from: &[u8],
     until: &[u8],
-    visit: &mut VisitRow<'_>,
+    visit: &mut RowVisitor<'_>,
 ) -> Result<(), StorageFault> {
     visit_table(snapshot, Table::KeyMetadata, from, until, visit)
 }
@@ -334,7 +340,7 @@ fn visit_table(
     table: Table,
     from: &[u8],
     until: &[u8],
-    visit: &mut VisitRow<'_>,
+    visit: &mut RowVisitor<'_>,
 ) -> Result<(), StorageFault> {
     let mut outcome = Ok(());
     snapshot.scan(table, from, until, &mut |key, value| {

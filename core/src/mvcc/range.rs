@@ -30,7 +30,7 @@ pub struct RangeResult {
 }
 
 /// A key found in the index.
-pub(super) type Found<'a> = (&'a [u8], Version);
+pub(super) type IndexedKey<'a> = (&'a [u8], Version);
 
 /// Budget of range requests. The record that uses up the bytes is the last one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,9 +82,9 @@ impl KvView {
         let listing = Listing { view: self, keys: &keys, main, limit: limit(request) };
         if let Some((SortTarget::Value, is_descending)) = sorting(request) {
             let order = |a: &KeyValue, b: &KeyValue| directed(a.value.cmp(&b.value), is_descending);
-            let mut kept = Kept::new(request, Some(&order), hold);
+            let mut kept = RangeCollector::new(request, Some(&order), hold);
             let listing = Listing { limit: enough(request), ..listing };
-            let load = |(key, version): Found<'_>| listing.load(key, &version);
+            let load = |(key, version): IndexedKey<'_>| listing.load(key, &version);
             let count = self.find(request, main, &mut kept, &load)?;
             let (mut kvs, more) = kept.finish();
             if request.keys_only {
@@ -93,20 +93,21 @@ impl KvView {
             return Ok(RangeResult { kvs, count, more });
         }
         let by = sorting(request);
-        let order = |a: &Found<'_>, b: &Found<'_>| {
+        let order = |a: &IndexedKey<'_>, b: &IndexedKey<'_>| {
             by.map_or(Ordering::Equal, |(target, is_descending)| {
                 directed(compare(target, a, b), is_descending)
             })
         };
-        let order: Option<&Order<'_, Found<'_>>> = if by.is_some() { Some(&order) } else { None };
-        let mut kept = Kept::new(request, order, hold);
+        let order: Option<&Order<'_, IndexedKey<'_>>> =
+            if by.is_some() { Some(&order) } else { None };
+        let mut kept = RangeCollector::new(request, order, hold);
         let count = self.find(request, main, &mut kept, &Ok)?;
         let mut bytes = kept.bytes;
         let (found, more) = kept.finish();
         if request.keys_only {
             return Ok(RangeResult { kvs: found.iter().map(key_only).collect(), count, more });
         }
-        let load = |(key, version): &Found<'_>| {
+        let load = |(key, version): &IndexedKey<'_>| {
             let kv = listing.load(key, version)?;
             bytes += kv.bytes();
             hold(bytes)?;
@@ -167,8 +168,8 @@ impl KvView {
         &'a self,
         request: &RangeRequest,
         main: i64,
-        kept: &mut Kept<'_, '_, T>,
-        take: &dyn Fn(Found<'a>) -> Result<T, StorageFault>,
+        kept: &mut RangeCollector<'_, '_, T>,
+        take: &dyn Fn(IndexedKey<'a>) -> Result<T, StorageFault>,
     ) -> Result<i64, ReadError> {
         let keys = KeyRange::parse(&request.key, &request.range_end);
         let enough = enough(request);
@@ -196,8 +197,8 @@ impl KvView {
 
 /// Reads records in the order in which they are stored, and returns them in that of `found`.
 fn load_by_revision(
-    found: &[Found<'_>],
-    mut load: impl FnMut(&Found<'_>) -> Result<KeyValue, ReadError>,
+    found: &[IndexedKey<'_>],
+    mut load: impl FnMut(&IndexedKey<'_>) -> Result<KeyValue, ReadError>,
 ) -> Result<Vec<KeyValue>, ReadError> {
     let mut places: Vec<usize> = (0..found.len()).collect();
     places.sort_unstable_by_key(|place| found[*place].1.at);
@@ -223,14 +224,14 @@ impl Item for KeyValue {
     }
 }
 
-impl Item for Found<'_> {
+impl Item for IndexedKey<'_> {
     fn bytes(&self) -> usize {
         size_of::<Self>()
     }
 }
 
 /// Keys found so far. The surplus beyond the limit is dropped now and then, to bound memory.
-struct Kept<'a, 'h, T> {
+struct RangeCollector<'a, 'h, T> {
     items: Vec<T>,
     bytes: usize,
     /// Number of keys found, including dropped ones.
@@ -240,7 +241,7 @@ struct Kept<'a, 'h, T> {
     hold: &'a mut Hold<'h>,
 }
 
-impl<'a, 'h, T: Item> Kept<'a, 'h, T> {
+impl<'a, 'h, T: Item> RangeCollector<'a, 'h, T> {
     fn new(
         request: &RangeRequest,
         order: Option<&'a Order<'a, T>>,
@@ -323,7 +324,7 @@ fn directed(order: Ordering, is_descending: bool) -> Ordering {
     if is_descending { order.reverse() } else { order }
 }
 
-fn compare(target: SortTarget, a: &Found<'_>, b: &Found<'_>) -> Ordering {
+fn compare(target: SortTarget, a: &IndexedKey<'_>, b: &IndexedKey<'_>) -> Ordering {
     match target {
         SortTarget::Version => a.1.number.cmp(&b.1.number),
         SortTarget::Create => a.1.created.cmp(&b.1.created),
@@ -333,7 +334,7 @@ fn compare(target: SortTarget, a: &Found<'_>, b: &Found<'_>) -> Ordering {
 }
 
 /// Builds a key-value from the index alone: without value and lease.
-pub(super) fn key_only((key, version): &Found<'_>) -> KeyValue {
+pub(super) fn key_only((key, version): &IndexedKey<'_>) -> KeyValue {
     KeyValue {
         key: Bytes::copy_from_slice(key),
         create_revision: version.created,

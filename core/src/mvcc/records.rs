@@ -1,4 +1,7 @@
 //! Reads records from the store's snapshot, or from memory if they are not stored yet.
+//!
+//! A *record* is the row of one put or deletion, under its revision. Batches reach the store after
+//! their entries are applied, and reads must see them in between.
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -18,23 +21,23 @@ pub(super) struct Records {
     snapshot: Arc<dyn StateRead>,
     /// Main revisions up to here are in the snapshot.
     stored: i64,
-    recent: RevisionList<Recent>,
+    recent: RevisionList<RecentRecord>,
 }
 
 #[derive(Clone, Debug)]
-struct Recent {
+struct RecentRecord {
     row: RowKey,
     record: Bytes,
 }
 
-impl HasRevision for Recent {
+impl HasRevision for RecentRecord {
     fn at(&self) -> RevisionKey {
         self.row.at
     }
 }
 
 /// Called for each record of a scan; a fault ends it.
-pub(super) type VisitRecord<'a> =
+pub(super) type RecordVisitor<'a> =
     dyn FnMut(RowKey, &Bytes) -> Result<ControlFlow<()>, StorageFault> + 'a;
 
 fn missing(at: RevisionKey) -> StorageFault {
@@ -56,7 +59,7 @@ impl Records {
     }
 
     pub(super) fn push(&mut self, row: RowKey, record: Bytes) {
-        self.recent.push(Recent { row, record });
+        self.recent.push(RecentRecord { row, record });
     }
 
     /// From now on, everything up to main revision `stored` is read from `snapshot`.
@@ -136,7 +139,7 @@ impl Records {
         &self,
         from: RevisionKey,
         until: i64,
-        visit: &mut VisitRecord<'_>,
+        visit: &mut RecordVisitor<'_>,
     ) -> Result<(), StorageFault> {
         let mut fault = None;
         let mut step = |row: Result<RowKey, StorageFault>, record: &Bytes| {
@@ -169,7 +172,7 @@ impl Records {
     pub(super) fn check_invariants(&self) -> (u64, i64) {
         let mut count = 0;
         let stored = self.stored;
-        self.recent.check_invariants(&mut |Recent { row, .. }| {
+        self.recent.check_invariants(&mut |RecentRecord { row, .. }| {
             assert!(row.at.main > stored, "{row:?} is in memory, but {stored} is stored");
             count += 1;
         });

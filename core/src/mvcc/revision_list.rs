@@ -271,17 +271,17 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Debug, PartialEq)]
-    struct At(i64);
+    struct TestRevision(i64);
 
-    impl HasRevision for At {
+    impl HasRevision for TestRevision {
         fn at(&self) -> RevisionKey {
             RevisionKey { main: self.0 / 3, sub: self.0 % 3 }
         }
     }
 
-    fn items(run: &RevisionList<At>, from: i64) -> Vec<i64> {
+    fn items(run: &RevisionList<TestRevision>, from: i64) -> Vec<i64> {
         let mut seen = Vec::new();
-        let _ = run.visit(At(from).at(), &mut |item| {
+        let _ = run.visit(TestRevision(from).at(), &mut |item| {
             seen.push(item.0);
             ControlFlow::Continue(())
         });
@@ -294,31 +294,31 @@ mod tests {
         let mut clones = Vec::new();
         for n in 0..2_500 {
             clones.push(run.clone());
-            run.push(At(n));
+            run.push(TestRevision(n));
         }
         for (n, clone) in (0..2_500).zip(&clones).step_by(97) {
             assert_eq!(items(clone, 0), (0..n).collect::<Vec<_>>());
         }
         for n in (0..2_500).step_by(53) {
-            assert_eq!(run.floor(At(n).at()), Some(&At(n)));
+            assert_eq!(run.floor(TestRevision(n).at()), Some(&TestRevision(n)));
             assert_eq!(items(&run, n), (n..2_500).collect::<Vec<_>>());
         }
-        assert_eq!(run.floor(RevisionKey::last_of(1)), Some(&At(5)));
+        assert_eq!(run.floor(RevisionKey::last_of(1)), Some(&TestRevision(5)));
     }
 
     #[test]
     fn truncation_keeps_the_tail_and_does_not_affect_clones() {
         for cut in [0, 1, 31, 32, 33, 1_023, 1_024, 1_025, 1_990, 1_999] {
             let mut run = RevisionList::default();
-            (0..2_000).for_each(|n| run.push(At(n)));
+            (0..2_000).for_each(|n| run.push(TestRevision(n)));
             let before = run.clone();
-            run.cut(At(cut).at());
-            (2_000..2_100).for_each(|n| run.push(At(n)));
+            run.cut(TestRevision(cut).at());
+            (2_000..2_100).for_each(|n| run.push(TestRevision(n)));
             assert_eq!(items(&run, 0), (cut..2_100).collect::<Vec<_>>());
-            assert_eq!(run.floor(At(cut).at()), Some(&At(cut)));
-            assert_eq!(run.floor(At(cut - 1).at()), None);
+            assert_eq!(run.floor(TestRevision(cut).at()), Some(&TestRevision(cut)));
+            assert_eq!(run.floor(TestRevision(cut - 1).at()), None);
             assert_eq!(items(&before, 0), (0..2_000).collect::<Vec<_>>());
-            run.cut(At(2_100).at());
+            run.cut(TestRevision(2_100).at());
             assert!(run.is_empty());
         }
     }

@@ -29,7 +29,10 @@ pub(super) struct PrefixSize {
 impl PrefixSize {
     fn has_counted(&self, key: &[u8], at: RevisionKey) -> bool {
         key.starts_with(&self.prefix)
-            && self.cursor.as_ref().is_none_or(|cursor| (key, at) < (&cursor.0, cursor.1))
+            && self
+                .cursor
+                .as_ref()
+                .is_none_or(|(next_key, next_at)| (key, at) < (next_key, *next_at))
     }
 }
 

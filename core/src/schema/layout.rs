@@ -63,9 +63,9 @@ mod tests {
     use crate::storage::Rows;
 
     /// A store with nothing but its layout row.
-    struct Says(u64);
+    struct LayoutOnlyStore(u64);
 
-    impl StateRead for Says {
+    impl StateRead for LayoutOnlyStore {
         fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageFault> {
             let is_asked = table == Table::Meta && key == NAME.as_bytes();
             Ok(is_asked.then(|| meta::encode_number(self.0)))
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_store_of_a_newer_release_is_not_touched() {
-        let check = |number, known| check(&Says(number), known, ApplyRules::First);
+        let check = |number, known| check(&LayoutOnlyStore(number), known, ApplyRules::First);
         assert_eq!(check(LAYOUT, ApplyRules::NEWEST), Ok((ApplyRules::NEWEST, None)));
         assert_eq!(check(1, ApplyRules::NEWEST), Ok((ApplyRules::First, None)));
         for (number, known) in [(LAYOUT + 1, ApplyRules::NEWEST), (2, ApplyRules::First)] {

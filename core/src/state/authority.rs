@@ -19,21 +19,21 @@ impl State {
     /// Checks requests that have no log entry, or whose entry is applied without a check.
     pub(super) fn check_rights(&self, who: &AuthInfo, request: &Request) -> Result<(), Refusal> {
         let auth_store = &self.replicated.auth.auth_store;
-        let gate = PermissionCheck { auth_store, who, leases: &self.replicated.leases };
+        let permissions = PermissionCheck { auth_store, who, leases: &self.replicated.leases };
         match request {
             Request::LeaseGrant(_) | Request::LeaseRevoke(_) => auth_store.check_somebody(who),
             Request::LeaseKeepAlive(renewal) => {
                 auth_store.check_somebody(who)?;
-                gate.check_lease_renewal(LeaseId(renewal.id))
+                permissions.check_lease_renewal(LeaseId(renewal.id))
             }
             Request::LeaseTimeToLive(ask) => {
                 auth_store.check_somebody(who)?;
-                if ask.keys { gate.check_lease_keys(LeaseId(ask.id)) } else { Ok(()) }
+                if ask.keys { permissions.check_lease_keys(LeaseId(ask.id)) } else { Ok(()) }
             }
             Request::LeaseLeases(_) => {
                 auth_store.check_somebody(who)?;
                 let all = self.replicated.leases.list();
-                all.into_iter().try_for_each(|lease| gate.check_lease_keys(lease))
+                all.into_iter().try_for_each(|lease| permissions.check_lease_keys(lease))
             }
             Request::Alarm(alarm) if alarm.action == pb::alarm_request::AlarmAction::Get as i32 => {
                 auth_store.check_somebody(who)
@@ -62,13 +62,13 @@ impl State {
     ) -> Result<Response, Refusal> {
         let Response::LeaseTimeToLive(answer) = &response else { return Ok(response) };
         let auth_store = &self.replicated.auth.auth_store;
-        let gate = PermissionCheck { auth_store, who, leases: &self.replicated.leases };
-        gate.check_shown_keys(&answer.keys)?;
+        let permissions = PermissionCheck { auth_store, who, leases: &self.replicated.leases };
+        permissions.check_shown_keys(&answer.keys)?;
         Ok(response)
     }
 
-    /// Whether a write reads more than can be answered. The refusal tells how many keys there are:
-    /// only users who may read them get it, and others are refused when the entry is applied.
+    /// Refuses a write whose response would hold too many keys. That refusal reveals their number,
+    /// so only users who may read them get it. Others are refused when the entry is applied.
     pub(super) fn check_reads(
         &self,
         who: &AuthInfo,
@@ -81,9 +81,9 @@ impl State {
             (None, None) => return Ok(()),
         };
         let auth_store = &self.replicated.auth.auth_store;
-        let gate = PermissionCheck { auth_store, who, leases: &self.replicated.leases };
+        let permissions = PermissionCheck { auth_store, who, leases: &self.replicated.leases };
         admit::check_reads(keys, &self.config, self.memory).or_else(|refusal| {
-            let may_know = !auth_store.is_enabled() || gate.check(entry).is_ok();
+            let may_know = !auth_store.is_enabled() || permissions.check(entry).is_ok();
             if may_know { Err(refusal) } else { Ok(()) }
         })
     }

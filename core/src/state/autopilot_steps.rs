@@ -13,6 +13,8 @@ use crate::schema::{extension, meta};
 
 impl State {
     pub(super) fn handle_step(&mut self, step: &Step) {
+        // A step that was safe for the members and the roster that the autopilot saw may cost the
+        // quorum with other ones.
         let is_current = step.term == self.role.term.get()
             && *step.members == *self.replicated.members.list()
             && step.roster_version == self.replicated.roster.version;

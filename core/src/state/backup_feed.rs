@@ -1,4 +1,4 @@
-//! Shows applied entries to the [backup](crate::backup), which is a machine of its own.
+//! Shows applied entries to the [backup](crate::backup), which is a state machine of its own.
 
 use alloc::vec::Vec;
 
@@ -7,11 +7,11 @@ use crate::apply::{Outcome, ReplicatedState};
 use crate::backup::{Change, Leadership, Origin, Position, Row};
 use crate::member::StateOutput;
 
-/// News that the backup has not got yet.
+/// The changes that the backup has not been sent yet.
 #[derive(Debug, Default)]
 pub(crate) struct BackupFeed {
     pub(crate) changes: Vec<Change>,
-    /// The leadership that it knows of.
+    /// The leadership that the backup was last told of.
     leads: Option<Leadership>,
 }
 
@@ -58,7 +58,7 @@ impl State {
         self.replicated.origin()
     }
 
-    /// Says that this member writes the backup: it leads, has applied all entries of earlier
+    /// `Some` if this member is to write the backup: it leads, has applied all entries of earlier
     /// leaders, and knows how the cluster began.
     pub(crate) fn leadership(&self) -> Option<Leadership> {
         let state = &self.replicated;
@@ -68,8 +68,8 @@ impl State {
             timeline: state.timeline(self.config.cluster),
             origin: state.origin(),
             term: self.role.term.get(),
-            term_before: state.lineage.term_before.get(),
-            since: state.lineage.since.get(),
+            term_before: state.timeline_position.term_before.get(),
+            since: state.timeline_position.since.get(),
         })
     }
 }

@@ -1,4 +1,8 @@
-//! Committed entries: applied, counted and answered.
+//! Applies committed entries, and answers the clients that wait for them.
+//!
+//! The *digest* is a running hash of the rows that entries write, which members compare. The
+//! *rules* are the version of the logic that applies entries. A *fenced* member has corrupt data,
+//! and waits for the leader's snapshot.
 
 use alloc::vec::Vec;
 
@@ -26,23 +30,24 @@ impl State {
         };
         let answer_bytes_max = self.config.answer_bytes_max;
         for entry in &entries {
-            // The awaited snapshot contains the entry.
+            // A fenced member drops the entry: the snapshot that it waits for will contain it.
             if self.integrity.is_fenced() {
                 return;
             }
             if let Err(fault) = self.check_entry(entry) {
                 return self.halt(fault);
             }
-            let after = Position::of(&self.replicated.progress);
+            let position_before = Position::of(&self.replicated.progress);
             if self.has_etcd_members() && self.replicated.restart_digest_beside_etcd() {
                 self.integrity.digest_history = Default::default();
             }
-            let before = self.replicated.progress.metadata.term;
-            if entry.term > before {
+            let term_before = self.replicated.progress.metadata.term;
+            if entry.term > term_before {
                 self.follow_etcd_founders();
             }
             let rules_before = self.replicated.rules;
             let pending = &self.pending;
+            // Only the member whose client waits needs the response, so the others skip its reads.
             let reads_for = |id| match pending.is_awaited(id) {
                 true => AnswerReads::within(budget, answer_bytes_max),
                 false => AnswerReads::NONE,
@@ -53,15 +58,16 @@ impl State {
                         self.note_deletions(entry, &outcome);
                     }
                     if let Some(feed) = &mut self.backup_feed {
-                        // The entry names root only to have the permission.
+                        // No user asked for an expiry. Its entry names root only to be permitted.
                         if outcome.id.is_some_and(|id| self.pending.is_expiry(id)) {
                             outcome.user.clear();
                         }
-                        feed.push(after, &self.replicated, &mut outcome);
+                        feed.push(position_before, &self.replicated, &mut outcome);
                     }
                     self.handle_outcome(entry, outcome);
                 }
-                // A snapshot has overtaken the entry. The present digest is not that of the entry.
+                // An installed snapshot already contains the entry. The current digest is that of
+                // a later one, and must not be recorded for this index.
                 Ok(None) => continue,
                 Err(fault) => return self.fence(CorruptionReason::Damaged(fault)),
             }
@@ -69,13 +75,14 @@ impl State {
             if rules != rules_before {
                 self.note(Note::RulesChanged { rules });
             }
-            // Members that met the etcd earlier have other digests of the entries since then.
+            // Members learn of an etcd member at different entries, and restart their digests then.
+            // To compare the digests of those entries would report corruption where there is none.
             let is_digest_restarted = rules != rules_before && self.replicated.progress.digest == 0;
             if rules < rules_before || is_digest_restarted {
                 self.integrity.digest_history = Default::default();
             }
             self.integrity.digest_history.note((entry.index, self.replicated.progress.digest));
-            if entry.term > before {
+            if entry.term > term_before {
                 self.on_term_applied(entry.term);
                 // With its first data, this member may be published.
                 self.announcer.on_facts();
@@ -93,7 +100,7 @@ impl State {
             // leases that are renewed from now on.
             self.replicated.leases.promote(self.now, self.lease_extension());
             self.announcer.on_facts();
-            self.answer_own_questions();
+            self.take_over_forwarded_queries();
         }
         if let Some(is_accepted) = outcome.is_change_accepted {
             let index = entry.index;
@@ -104,6 +111,7 @@ impl State {
         self.counters.note_applied(response, outcome.key_changes.as_ref());
         if outcome.has_new_conf_state {
             self.forget_removed_members();
+            // If this member is now alone, it must confirm that before it reads without barriers.
             self.require_new_barrier();
         }
         let applied_batch = &mut self.applied_batch;
@@ -117,7 +125,7 @@ impl State {
             self.announcer.on_facts();
         }
         if let Some(version) = outcome.limits_version {
-            self.owes_limits = version < self.replicated.limits.version;
+            self.must_repeat_limits = version < self.replicated.limits.version;
         }
         if let Some(note) = outcome.note {
             self.note(note);
@@ -128,7 +136,8 @@ impl State {
         }
         if outcome.has_raised_revision {
             self.applied_batch.raised.push(self.replicated.kv.revision());
-            // Watchers then find that they have missed revisions which are compacted.
+            // The revision has jumped, as with a snapshot. Watchers must learn that the revisions
+            // before it are compacted.
             self.hub.on_installed(self.replicated.kv.now());
         }
         // Answer first: a client may learn of its own change before watchers do.
@@ -161,8 +170,9 @@ impl State {
         }
         match waiter {
             Waiter::Client(token) => self.respond(token, result),
+            // The compaction has only begun. This client waits until its removals are durable.
             Waiter::Physical(token) if result.is_ok() => {
-                self.physical.push((self.replicated.kv.compacted(), token));
+                self.physical_compactions.push((self.replicated.kv.compacted(), token));
             }
             Waiter::Physical(token) => self.respond(token, result),
             Waiter::Expiry(_)

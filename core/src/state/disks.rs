@@ -39,48 +39,54 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// This member's knowledge of low disks.
 #[derive(Debug, Default)]
-pub(super) struct Disks {
+pub(super) struct LowDisks {
     /// Whether this member's own disk is low.
     pub(super) is_low: bool,
     /// Other members whose disk is low, as reported to this leader.
     low: BTreeSet<MemberId>,
     /// Members to which this leader's replica sends no entries.
     paused: Vec<MemberId>,
-    /// Since when too few members with space answer.
-    short_since: Option<Time>,
+    /// Since when the active members with space have been no quorum.
+    no_quorum_since: Option<Time>,
     /// Whether writes are refused for that reason.
-    pub(super) is_short: bool,
+    pub(super) is_refusing_writes: bool,
     next_at: Time,
 }
 
-impl Disks {
+impl LowDisks {
     /// Forgets all reports, because leader or term changed.
     pub(super) fn on_leader(&mut self, now: Time) {
         *self = Self { is_low: self.is_low, next_at: now, ..Self::default() };
     }
 
     /// Makes the next check due now, because something changed.
-    pub(super) fn hurry(&mut self, now: Time) {
+    pub(super) fn make_due(&mut self, now: Time) {
         self.next_at = now;
     }
 
-    /// When a leader checks next; `is_needed` is whether there is a reason besides low disks.
-    pub(super) fn poll_timeout(&self, is_needed: bool) -> Option<Wake> {
-        let is_concerned = self.is_low || !self.low.is_empty() || self.is_short || is_needed;
-        is_concerned.then_some(Wake { at: self.next_at, timer: "low disks" })
+    /// When a leader checks next. `has_other_work` says that it must check even if no disk is low,
+    /// to clear the alarm or to pause outdated members.
+    pub(super) fn poll_timeout(&self, has_other_work: bool) -> Option<Wake> {
+        let needs_check =
+            self.is_low || !self.low.is_empty() || self.is_refusing_writes || has_other_work;
+        needs_check.then_some(Wake { at: self.next_at, timer: "low disks" })
     }
 
-    fn has_room(&self, member: MemberId, own: MemberId) -> bool {
+    fn has_space(&self, member: MemberId, own: MemberId) -> bool {
         if member == own { !self.is_low } else { !self.low.contains(&member) }
     }
 
     pub(super) fn check_invariants(&self, state: &State, timer: Timer) {
-        let Self { is_low, low, paused, short_since, is_short, next_at } = self;
+        let Self { is_low, low, paused, no_quorum_since, is_refusing_writes, next_at } = self;
         for id in low.iter().chain(&state.outdated) {
-            assert!(state.may_report(*id), "{id} counts as low or outdated, but is no follower");
+            assert!(
+                state.may_hold_report_of(*id),
+                "{id} counts as low or outdated, but is no follower"
+            );
         }
         let is_any_low = *is_low || !low.is_empty();
-        let has_cause = short_since.map_or(!is_short, |_| is_any_low && state.role.is_leader);
+        let has_cause =
+            no_quorum_since.map_or(!is_refusing_writes, |_| is_any_low && state.role.is_leader);
         assert!(has_cause, "space is short without a cause: {self:?}");
         assert!(paused.is_empty() || state.role.is_leader, "a follower has paused {paused:?}");
         if !state.replicated.leases.is_primary() {
@@ -90,8 +96,12 @@ impl Disks {
             timer.check_interval("the check of low disks", *next_at, INTERVAL);
         }
         let none = BTreeSet::new();
-        let meant = state.outdated.union(if short_since.is_none() { low } else { &none });
-        assert!(meant.eq(paused), "{:?} are outdated, and others paused: {self:?}", state.outdated);
+        let expected = state.outdated.union(if no_quorum_since.is_none() { low } else { &none });
+        assert!(
+            expected.eq(paused),
+            "{:?} are outdated, and others paused: {self:?}",
+            state.outdated
+        );
     }
 }
 
@@ -103,14 +113,14 @@ impl State {
         }
         self.note(Note::DiskLow { is_low });
         self.disks.next_at = self.now;
-        self.reports.hurry(self.now);
+        self.reports.make_due(self.now);
     }
 
     /// Handles another member's report on its disk.
     pub(super) fn handle_disk_of(&mut self, member: MemberId, is_low: bool) {
         let low = &mut self.disks.low;
-        let is_news = if is_low { low.insert(member) } else { low.remove(&member) };
-        if is_news {
+        let has_changed = if is_low { low.insert(member) } else { low.remove(&member) };
+        if has_changed {
             self.disks.next_at = self.now;
         }
     }
@@ -121,37 +131,39 @@ impl State {
         self.disks.is_low && has_other_leader && !self.has_disk_alarm()
     }
 
-    /// Refuses requests that need new entries while none come; clients try another member.
+    /// While the leader sends this member no entries, refuses the requests that would wait for one.
+    /// Their clients then try another member.
     pub(super) fn check_not_paused(&self, request: &Request) -> Result<(), Refusal> {
-        let needs_none = matches!(
+        let needs_no_entry = matches!(
             request,
             Request::LeaseKeepAlive(_)
                 | Request::LeaseTimeToLive(_)
                 | Request::LeaseLeases(_)
                 | Request::MoveLeader(_)
         );
-        if self.is_paused() && !needs_none { Err(Refusal::Unhealthy) } else { Ok(()) }
+        if self.is_paused() && !needs_no_entry { Err(Refusal::Unhealthy) } else { Ok(()) }
     }
 
     /// Whether writes are refused because too few members have space.
     pub(super) fn has_disk_alarm(&self) -> bool {
-        self.replicated.alarms.has(self.disk_alarm(), AlarmType::Nospace)
+        self.replicated.alarms.has(self.disk_alarm_id(), AlarmType::Nospace)
     }
 
     /// Returns the id that the alarm is raised for: the cluster's.
-    fn disk_alarm(&self) -> MemberId {
+    fn disk_alarm_id(&self) -> MemberId {
         MemberId(self.config.cluster.get())
     }
 
     /// As leader: decides which members get entries, which leads, and whether to refuse writes.
-    pub(super) fn look_after_disks(&mut self) {
+    pub(super) fn manage_low_disks(&mut self) {
         // Until all entries of earlier terms are applied, the list of members may be outdated.
         if !self.replicated.leases.is_primary() || self.now < self.disks.next_at {
             return;
         }
         self.disks.next_at = self.now + INTERVAL;
-        let has_quorum = self.check_disks();
+        let has_quorum = self.update_space_quorum();
         let low = self.disks.low.iter().copied();
+        // Without a quorum that has space, a pause would stop all commits, even that of the alarm.
         let low = low.filter(|_| has_quorum);
         let paused: BTreeSet<_> = low.chain(self.outdated.iter().copied()).collect();
         let paused = Vec::from_iter(paused);
@@ -161,35 +173,38 @@ impl State {
             self.tell_replica(ToReplica::PauseReplication { to: paused, in_term });
         }
         if has_quorum && self.disks.is_low {
-            self.give_way_to_room();
+            self.transfer_to_member_with_space();
         }
-        if self.disks.is_short != self.has_disk_alarm() {
-            let is_short = self.disks.is_short;
-            let action = if is_short { AlarmAction::Activate } else { AlarmAction::Deactivate };
-            self.propose_alarm(action, self.disk_alarm(), AlarmType::Nospace, Waiter::Decision);
+        if self.disks.is_refusing_writes != self.has_disk_alarm() {
+            let is_refusing_writes = self.disks.is_refusing_writes;
+            let action =
+                if is_refusing_writes { AlarmAction::Activate } else { AlarmAction::Deactivate };
+            self.propose_alarm(action, self.disk_alarm_id(), AlarmType::Nospace, Waiter::Decision);
         }
     }
 
     /// Whether members that answer and have space are a quorum. Notes whether to refuse writes.
-    fn check_disks(&mut self) -> bool {
+    fn update_space_quorum(&mut self) -> bool {
         let own = self.config.member;
         let voters: Vec<_> = self.replicated.members.voters().collect();
         let is_quorum = |members: usize| members > voters.len() / 2;
-        let with_room = || voters.iter().filter(|member| self.disks.has_room(**member, own));
-        let answers =
+        let with_space = || voters.iter().filter(|member| self.disks.has_space(**member, own));
+        let is_active =
             |member: &&MemberId| **member == own || self.followers.active.contains(member);
-        let has_quorum = is_quorum(with_room().filter(answers).count());
-        let would_have = is_quorum(with_room().count());
+        let has_quorum = is_quorum(with_space().filter(is_active).count());
+        let has_enough_with_space = is_quorum(with_space().count());
         let is_any_low = self.disks.is_low || !self.disks.low.is_empty();
         if has_quorum || !is_any_low {
-            self.disks.short_since = None;
-            self.disks.is_short = false;
+            self.disks.no_quorum_since = None;
+            self.disks.is_refusing_writes = false;
             return has_quorum;
         }
-        let since = *self.disks.short_since.get_or_insert(self.now);
-        let is_short = !would_have || self.now.since(since) >= TIMEOUT;
-        let was_short = core::mem::replace(&mut self.disks.is_short, is_short);
-        if is_short && !was_short {
+        let since = *self.disks.no_quorum_since.get_or_insert(self.now);
+        // If enough members have space but some are silent, they may be back in a moment.
+        let is_refusing_writes = !has_enough_with_space || self.now.since(since) >= TIMEOUT;
+        let was_refusing_writes =
+            core::mem::replace(&mut self.disks.is_refusing_writes, is_refusing_writes);
+        if is_refusing_writes && !was_refusing_writes {
             self.note_full_disks();
         }
         false
@@ -198,21 +213,21 @@ impl State {
     fn note_full_disks(&mut self) {
         let own = self.config.member;
         let ids = self.replicated.members.ids();
-        let members = ids.filter(|member| !self.disks.has_room(*member, own)).collect();
+        let members = ids.filter(|member| !self.disks.has_space(*member, own)).collect();
         self.note(Note::DisksFull { members });
     }
 
     /// Hands leadership to a member that has space and is in sync.
-    fn give_way_to_room(&mut self) {
+    fn transfer_to_member_with_space(&mut self) {
         let own = self.config.member;
         let Followers { active, in_sync } = &self.followers;
-        let mut heirs = in_sync.iter().copied().filter(|member| {
+        let mut successors = in_sync.iter().copied().filter(|member| {
             *member != own
                 && active.contains(member)
                 && self.replicated.members.is_voter(*member)
-                && self.disks.has_room(*member, own)
+                && self.disks.has_space(*member, own)
         });
-        if let Some(to) = heirs.next() {
+        if let Some(to) = successors.next() {
             let why = "this member's disk is nearly full";
             self.tell_replica(ToReplica::TransferLeader { to: Some(to), why });
         }
@@ -225,12 +240,12 @@ mod tests {
 
     #[test]
     fn each_concern_alone_sets_the_timer() {
-        assert!(Disks::default().poll_timeout(false).is_none());
-        assert!(Disks::default().poll_timeout(true).is_some());
+        assert!(LowDisks::default().poll_timeout(false).is_none());
+        assert!(LowDisks::default().poll_timeout(true).is_some());
         for disks in [
-            Disks { is_low: true, ..Disks::default() },
-            Disks { low: [MemberId(2)].into(), ..Disks::default() },
-            Disks { is_short: true, ..Disks::default() },
+            LowDisks { is_low: true, ..LowDisks::default() },
+            LowDisks { low: [MemberId(2)].into(), ..LowDisks::default() },
+            LowDisks { is_refusing_writes: true, ..LowDisks::default() },
         ] {
             assert!(disks.poll_timeout(false).is_some(), "{disks:?}");
         }

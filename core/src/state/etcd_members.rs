@@ -18,7 +18,8 @@
 //! | attributes of a member that was not added yet | panics, and again at each start |
 //! | a key deleted by an open range and put in the same transaction | panics, or loses the key |
 //!
-//! Expiries name no grant beside etcd, and the leader takes the cluster back to etcd's rules.
+//! *Beside etcd* means in such a cluster. There, the revoke of an expired lease carries no grant
+//! index, and the leader takes the cluster back to etcd's *rules*: its way of applying entries.
 //!
 //! Digests and reports travel beside the log, and etcd has neither.
 
@@ -52,9 +53,9 @@ impl State {
         self.announcer.on_facts();
     }
 
-    /// Begins with etcd's rules if each majority of a new or restored cluster has this member or
-    /// one of etcd: none can have begun with other rules. Otherwise members of Quorate elect a
-    /// leader, and change their rules by an entry.
+    /// Lets a new or restored cluster begin with etcd's rules, if the other Quorate voters are no
+    /// majority: they then cannot have committed anything by other rules. If they are one, they
+    /// elect a leader, and change the rules by an entry.
     pub(super) fn follow_etcd_founders(&mut self) {
         if !self.replicated.is_initial() || !self.has_etcd_members() {
             return;
@@ -147,7 +148,7 @@ fn check_harmless(
         .cluster_member_attr_set
         .as_ref()
         .is_some_and(|set| !members.contains(MemberId(set.member_id)));
-    if shortens_lease || is_own && is_corrupt_alarm || is_unknown {
+    if shortens_lease || (is_own && is_corrupt_alarm) || is_unknown {
         return Err(Refusal::NotCapable);
     }
     request.txn.as_ref().map_or(Ok(()), |txn| txn::check_open_deletes(txn))

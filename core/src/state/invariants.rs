@@ -1,4 +1,5 @@
-//! Checks that the parts of a drained [`State`] agree, and that a timer covers all that it owes.
+//! Checks that the parts of a [`State`] agree once its outputs are taken, and that a timer will
+//! wake it for all work that is still to do.
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
@@ -14,8 +15,8 @@ use crate::limits::{PENDING_REQUESTS_MAX, TRANSFERS_WAITING_MAX};
 use crate::machine::Machine;
 
 impl State {
-    /// Panics if two parts of this machine that must agree do not. Simulators and tests call it
-    /// after each drain; a server never does.
+    /// Panics if two parts of this state machine that must agree do not. Simulators and tests call
+    /// it after each drain; a server never does.
     pub fn check_invariants(&self) {
         if self.is_halted {
             return;
@@ -24,7 +25,11 @@ impl State {
         self.check_leadership(timer);
         self.check_readers(timer);
         self.check_view();
-        self.pending.check_invariants(timer, self.role.leader.is_some(), self.witnessed_term());
+        self.pending.check_invariants(
+            timer,
+            self.role.leader.is_some(),
+            self.term_applied_from_start(),
+        );
         self.integrity.check_invariants(self, timer);
         self.reports.check_invariants(self, timer);
         self.disks.check_invariants(self, timer);
@@ -50,18 +55,19 @@ impl State {
         }
     }
 
-    /// Whether this member may keep what that member has reported. A leader that is not primary may
-    /// have got its members from a snapshot, and is about to hear that it is deposed.
-    pub(super) fn may_report(&self, id: MemberId) -> bool {
+    /// Whether this member may hold a report of member `id`. Only a leader does, and only of
+    /// members. But a leader that is not primary may have got its members from a snapshot, and is
+    /// about to hear that it is deposed.
+    pub(super) fn may_hold_report_of(&self, id: MemberId) -> bool {
         let state = &self.replicated;
         self.role.is_leader && (state.members.contains(id) || !state.leases.is_primary())
     }
 
     /// The applied term if this run has applied its first entry, and otherwise 0. The replica has
     /// then announced that term, which a snapshot does not prove.
-    fn witnessed_term(&self) -> Term {
+    fn term_applied_from_start(&self) -> Term {
         let state = &self.replicated;
-        let is_seen = state.lineage.term_before > Term(0) && !self.integrity.is_fenced();
+        let is_seen = state.timeline_position.term_before > Term(0) && !self.integrity.is_fenced();
         if is_seen { state.progress.metadata.term } else { Term(0) }
     }
 
@@ -78,13 +84,18 @@ impl State {
                 timer.check_covers("the primary's proof that it runs", at);
             }
         } else if role.is_leader {
-            assert_ne!(self.witnessed_term(), role.term, "a current leader is not primary");
+            assert_ne!(
+                self.term_applied_from_start(),
+                role.term,
+                "a current leader is not primary"
+            );
         }
         if let Some(wake) = leases.poll_timeout().filter(|_| !self.integrity.is_fenced()) {
             timer.check_covers(wake.timer, wake.at);
         }
-        let is_confirmed = self.confirmed.is_none_or(|at| role.is_leader && at <= self.now);
-        assert!(is_confirmed, "{role:?} counts as confirmed at {:?}", self.confirmed);
+        let is_confirmed =
+            self.leadership_confirmed_at.is_none_or(|at| role.is_leader && at <= self.now);
+        assert!(is_confirmed, "{role:?} counts as confirmed at {:?}", self.leadership_confirmed_at);
         self.single_member.check_invariants(self);
         self.membership_changes.check_invariants(self);
         let transfers = self.transfers.len();
@@ -94,15 +105,17 @@ impl State {
 
     /// Checks the three places in which reads and lease queries wait.
     fn check_readers(&self, timer: Timer) {
-        let Self { role, read_queue, leader_queries, parked, lease_askers, .. } = self;
-        if !is_affordable(read_queue.len() + leader_queries.len() + parked.len(), self.now) {
+        let Self { role, read_queue, leader_queries, parked_renewals, lease_query_users, .. } =
+            self;
+        if !is_affordable(read_queue.len() + leader_queries.len() + parked_renewals.len(), self.now)
+        {
             return;
         }
         let mut askers = 0;
         let mut check_asker = |token: Token, question: &Question| {
             let Question::Lease(ask) = question else { return };
             let has_keys = ask.lease_time_to_live_request.is_some_and(|ask| ask.keys);
-            let has_user = lease_askers.contains_key(&token);
+            let has_user = lease_query_users.contains_key(&token);
             assert_eq!(has_user, has_keys, "a lease query keeps its user if it asks for keys");
             askers += usize::from(has_user);
         };
@@ -115,12 +128,16 @@ impl State {
             }
         });
         leader_queries.check_invariants(timer, has_leader && !role.is_leader, check_asker);
-        assert_eq!(askers, lease_askers.len(), "users have outlived their lease queries");
+        assert_eq!(askers, lease_query_users.len(), "users have outlived their lease queries");
 
         let parked_max = if role.is_leader { PENDING_REQUESTS_MAX } else { 0 };
-        assert!(parked.len() <= parked_max, "{role:?} has parked {} renewals", parked.len());
+        assert!(
+            parked_renewals.len() <= parked_max,
+            "{role:?} has parked {} renewals",
+            parked_renewals.len()
+        );
         let leases = &self.replicated.leases;
-        for (deadline, reader) in parked {
+        for (deadline, reader) in parked_renewals {
             timer.check_deadline("a parked renewal", *deadline, self.config.request_timeout());
             let (Reader::Local(_, Question::KeepAlive(renewal))
             | Reader::Remote(_, _, Question::KeepAlive(renewal))) = reader
@@ -149,7 +166,12 @@ impl State {
         );
         assert_eq!(
             ((view.db_size, view.db_size_in_use), view.is_disk_low, view.is_paused, view.memory),
-            (self.db_size, self.disks.is_low, self.is_paused(), self.memory),
+            (
+                (self.db_size.allocated, self.db_size.in_use),
+                self.disks.is_low,
+                self.is_paused(),
+                self.memory
+            ),
             "the view is outdated in size, low disk, pause or memory"
         );
         if view.is_fenced {
@@ -232,7 +254,7 @@ impl State {
         if let Some(at) = self.compact_at {
             return timer.check_deadline("a slice of compaction", at, COMPACT_PAUSE);
         }
-        for (revision, _) in &self.physical {
+        for (revision, _) in &self.physical_compactions {
             let mut synced = self.batches_in_flight.iter().filter(|batch| batch.sync.is_some());
             let is_in_flight = synced.any(|batch| batch.finished >= Some(*revision));
             assert!(is_in_flight, "a client waits for compaction {revision}, which no batch ends");

@@ -10,8 +10,8 @@
 //! rules: etcd and earlier releases skip them, and still agree on every write. A member misses a
 //! change if it ran such a release then, or gets a snapshot from one.
 //!
-//! A [`Report`](quorate_proto::peer::Report) cannot get a field, so its version has that of the
-//! limits as build metadata, which earlier releases ignore.
+//! A [`Report`](quorate_proto::peer::Report) cannot get a new field. So the version of the limits
+//! is appended to its version string as build metadata, which earlier releases ignore.
 
 use alloc::format;
 use alloc::string::String;
@@ -26,9 +26,11 @@ use crate::upkeep::announce::{CLUSTER_VERSION, attributes};
 
 const METADATA: &str = "+limits.";
 
-/// The version of the limits in that of a report; `None` if its sender does not know limits.
+/// Takes the version of the limits from a report's version, such as 5 from `3.7.0+limits.5`.
+/// `None` if the sender does not know limits.
 pub(super) fn parse_reported(version: &str) -> Option<u64> {
-    version.split_once(METADATA)?.1.parse().ok()
+    let (_, limits_version) = version.split_once(METADATA)?;
+    limits_version.parse().ok()
 }
 
 impl State {
@@ -56,7 +58,7 @@ impl State {
 
     /// The limits, if this member must repeat them in the log.
     pub(super) fn limits_due(&self) -> Option<&Limits> {
-        (self.owes_limits && self.may_send_limits()).then_some(&self.replicated.limits)
+        (self.must_repeat_limits && self.may_send_limits()).then_some(&self.replicated.limits)
     }
 
     pub(super) fn reported_version(&self) -> String {
@@ -68,10 +70,12 @@ impl State {
 
     /// Compares a follower's version with this leader's. One repetition is enough for a follower
     /// that is behind: it may only be slow to apply it.
-    pub(super) fn compare_limits(&mut self, reported: u64, is_news: bool) {
+    pub(super) fn compare_limits(&mut self, reported: u64, has_changed: bool) {
         let own = self.replicated.limits.version;
-        if reported > own || reported < own && is_news {
-            self.owes_limits = true;
+        let is_ahead = reported > own;
+        let is_newly_behind = reported < own && has_changed;
+        if is_ahead || is_newly_behind {
+            self.must_repeat_limits = true;
             self.announcer.on_facts();
         }
     }

@@ -5,7 +5,8 @@
 //!                                        '-----digests-----> which members are corrupt
 //! ```
 //!
-//! `repair` handles corrupt states.
+//! The *rules* are the version of the logic that applies entries ([`ApplyRules`]). A *digest* is a
+//! running hash of the rows that they wrote. `repair` handles corrupt states.
 //!
 //! Invariants: a leader uses only reports of its current term; it keeps the newest one of each
 //! member, and none of others.
@@ -37,29 +38,42 @@ struct Capabilities {
     version: MinorVersion,
     /// The newest rules for applying entries that it knows.
     rules: ApplyRules,
-    /// The version of its limits, if it keeps any, and whether that was newer than this leader's.
-    limits: Option<(u64, bool)>,
+    /// `None` if its release does not know the operator's limits.
+    limits: Option<ReportedLimits>,
+}
+
+/// The version of a member's limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ReportedLimits {
+    version: u64,
+    /// Whether it was newer than this leader's. With this, the same report counts as a change once
+    /// the leader has caught up with it.
+    is_newer: bool,
 }
 
 /// Reports, sent and received.
 #[derive(Debug, Default)]
-pub(super) struct Reports {
+pub(super) struct MemberReports {
     /// When the next report is due.
     next_at: Time,
-    /// The abilities of the other members, from their reports to this leader.
-    abilities: BTreeMap<MemberId, Capabilities>,
+    /// The capabilities of the other members, from their reports to this leader.
+    capabilities: BTreeMap<MemberId, Capabilities>,
     /// When this leader stops waiting for missing reports.
     deadline: Option<Time>,
 }
 
-impl Reports {
+impl MemberReports {
     /// Forgets all reports, because leader or term changed.
     pub(super) fn on_leader(&mut self, now: Time, timeout: Option<Duration>) {
-        *self = Self { next_at: now, deadline: timeout.map(|p| now + p), ..Self::default() };
+        *self = Self {
+            next_at: now,
+            deadline: timeout.map(|timeout| now + timeout),
+            ..Self::default()
+        };
     }
 
     /// Makes the next report due now, because something changed.
-    pub(super) fn hurry(&mut self, now: Time) {
+    pub(super) fn make_due(&mut self, now: Time) {
         self.next_at = now;
     }
 
@@ -69,8 +83,11 @@ impl Reports {
     }
 
     pub(super) fn check_invariants(&self, state: &State, timer: Timer) {
-        for id in self.abilities.keys() {
-            assert!(state.may_report(*id), "a report is kept of {id}, which is no follower");
+        for id in self.capabilities.keys() {
+            assert!(
+                state.may_hold_report_of(*id),
+                "a report is kept of {id}, which is no follower"
+            );
         }
         if let Some(deadline) = self.deadline {
             assert!(state.role.is_leader, "a follower waits for reports until {deadline}");
@@ -90,10 +107,10 @@ impl State {
             return;
         }
         self.reports.next_at = self.now + INTERVAL;
-        let readings =
+        let history =
             self.integrity.digest_history.newest().filter(|_| !self.integrity.is_fenced());
-        let readings = readings.filter(|_| !self.has_etcd_members());
-        let digests = readings.map(|(index, digest)| Digest { index: index.get(), digest });
+        let history = history.filter(|_| !self.has_etcd_members());
+        let digests = history.map(|(index, digest)| Digest { index: index.get(), digest });
         let report = Report {
             version: self.reported_version(),
             digests: digests.collect(),
@@ -111,37 +128,41 @@ impl State {
         self.handle_disk_of(from, report.is_disk_low);
         let Some(version) = MinorVersion::parse(&report.version) else { return };
         let runs_etcd = self.config.etcd_members.contains(&from);
-        // A newer release knows more rules than this one.
+        // An unknown number is that of a newer release, which also knows all rules of this one.
         let rules = match report.rules_known {
             _ if runs_etcd => ApplyRules::Etcd,
             0 => ApplyRules::First,
             number => ApplyRules::from_number(number).unwrap_or(ApplyRules::NEWEST),
         };
         let limits = limits::parse_reported(&report.version);
-        let limits = limits.map(|it| (it, it > self.replicated.limits.version));
-        let abilities = Capabilities { version, rules, limits };
-        let is_news = self.reports.abilities.insert(from, abilities) != Some(abilities);
-        if is_news {
+        let own_version = self.replicated.limits.version;
+        let limits =
+            limits.map(|version| ReportedLimits { version, is_newer: version > own_version });
+        let capabilities = Capabilities { version, rules, limits };
+        let has_changed =
+            self.reports.capabilities.insert(from, capabilities) != Some(capabilities);
+        if has_changed {
             self.announcer.on_facts();
         }
-        if let Some((reported, _)) = limits {
-            self.compare_limits(reported, is_news);
+        if let Some(reported) = limits {
+            self.compare_limits(reported.version, has_changed);
         }
         let is_outdated = rules < self.replicated.rules && !runs_etcd;
         self.note_outdated(from, is_outdated);
+        // A member that applies entries by older rules has other digests without being corrupt.
         if !is_outdated {
-            self.compare(from, report);
+            self.compare_digests(from, report);
         }
     }
 
     /// Forgets the reports of members that have left: they send none that could replace these.
     pub(super) fn forget_removed_members(&mut self) {
         for &id in self.replicated.members.removed().iter() {
-            self.reports.abilities.remove(&id);
+            self.reports.capabilities.remove(&id);
             self.integrity.comparison.forget(id);
             self.handle_disk_of(id, false);
             if self.outdated.remove(&id) {
-                self.disks.hurry(self.now);
+                self.disks.make_due(self.now);
             }
         }
     }
@@ -179,7 +200,7 @@ impl State {
 
     fn lowest_version(&self) -> Option<MinorVersion> {
         let own = MinorVersion::parse(CLUSTER_VERSION)?;
-        self.abilities().try_fold(own, |lowest, other| Some(lowest.min(other?.version)))
+        self.capabilities().try_fold(own, |lowest, other| Some(lowest.min(other?.version)))
     }
 
     /// The newest rules that all members know. A member that stopped may come back with an older
@@ -187,18 +208,18 @@ impl State {
     fn lowest_rules(&self) -> Option<ApplyRules> {
         let own = self.config.rules_known;
         let others = self.replicated.members.ids().filter(|id| {
-            // etcd's members know no others, and are kept out until these rules hold.
+            // etcd knows only its own rules, and `decide_rules` caps the cluster's at those.
             *id != self.config.member && !self.config.etcd_members.contains(id)
         });
         others.into_iter().try_fold(own, |lowest, id| {
-            let reported = self.reports.abilities.get(&id)?;
+            let reported = self.reports.capabilities.get(&id)?;
             self.followers.active.contains(&id).then(|| lowest.min(reported.rules))
         })
     }
 
-    /// The abilities of all other members, as far as they have reported.
-    fn abilities(&self) -> impl Iterator<Item = Option<Capabilities>> {
+    /// The capabilities of all other members, as far as they have reported.
+    fn capabilities(&self) -> impl Iterator<Item = Option<Capabilities>> {
         let others = self.replicated.members.ids().filter(|id| *id != self.config.member);
-        others.map(|id| self.reports.abilities.get(&id).copied())
+        others.map(|id| self.reports.capabilities.get(&id).copied())
     }
 }

@@ -37,7 +37,7 @@ use crate::time::{Time, Wake};
 
 /// Membership changes queued at their leader.
 #[derive(Debug, Default)]
-pub(super) struct Changes {
+pub(super) struct ChangeQueue {
     waiting: VecDeque<QueuedChange>,
     /// The change that is in the log and not applied yet.
     proposed: Option<RequestId>,
@@ -70,7 +70,7 @@ impl Transfer {
     }
 }
 
-impl Changes {
+impl ChangeQueue {
     /// Queues a change, unless too many wait.
     fn insert(&mut self, change_request: QueuedChange) -> Result<(), QueuedChange> {
         if self.waiting.len() >= CHANGES_WAITING_MAX {
@@ -107,13 +107,13 @@ impl Changes {
         let may_propose = state.replicated.leases.is_primary()
             && !state.integrity.is_fenced()
             && !state.followers.active.is_empty();
-        let is_owed = may_propose && waiting > 0 && proposed.is_none();
-        assert!(!is_owed, "{waiting} membership changes wait, but none is proposed");
+        let is_stalled = may_propose && waiting > 0 && proposed.is_none();
+        assert!(!is_stalled, "{waiting} membership changes wait, but none is proposed");
     }
 }
 
 /// Returns the membership change that a request asks for, if any.
-fn wanted(request: &Request) -> Option<Change> {
+fn requested_change(request: &Request) -> Option<Change> {
     Some(match request {
         Request::MemberAdd(addition) => Change::Add(MemberRecord {
             id: addition.id.get(),
@@ -139,7 +139,7 @@ impl State {
         token: Token,
         request: &Request,
     ) -> Option<Result<(), Refusal>> {
-        let change = wanted(request)?;
+        let change = requested_change(request)?;
         let id = self.pending.next_id();
         let data = Bytes::from(change.encode(id).encode_to_vec());
         Some(self.enter_log(id, data, EntryKind::ConfChange, Waiter::Client(token)))
@@ -157,15 +157,17 @@ impl State {
     }
 
     pub(super) fn handle_change_request(&mut self, from: MemberId, change_request: ChangeRequest) {
-        let is_now = change_request.term == self.role.term.get();
-        let is_for_us = self.role.is_leader && is_now;
+        // The sender repeats a request of an earlier term. To accept both would make the change
+        // twice.
+        let is_current_term = change_request.term == self.role.term.get();
+        let is_for_us = self.role.is_leader && is_current_term;
         if is_for_us && self.replicated.members.contains(from) {
             self.queue_change(QueuedChange {
                 id: RequestId(change_request.id),
                 from: Some(from),
                 data: change_request.change,
             });
-        } else if !is_now {
+        } else if !is_current_term {
             crate::probe!("membership change request of another term refused");
         }
     }
@@ -237,17 +239,18 @@ impl State {
         members.check(change, &conditions)
     }
 
-    /// A leader that is to be removed first hands leadership over; its successor is asked again. If
-    /// it left as leader, possibly no member would know of its removal.
+    /// Proposes a change that has passed all checks, unless it removes this leader.
     pub(super) fn propose_checked(
         &mut self,
         id: RequestId,
         from: Option<MemberId>,
         change: &Change,
     ) {
-        let is_own_end = *change == Change::Remove(self.config.member);
-        let has_heirs = self.config.is_reconfig_strict || self.followers.in_sync.len() > 1;
-        if is_own_end && has_heirs {
+        let removes_self = *change == Change::Remove(self.config.member);
+        let has_successor = self.config.is_reconfig_strict || self.followers.in_sync.len() > 1;
+        // If this member left as leader, possibly no other would learn that its removal is
+        // committed. So it hands over, and the requester asks the successor.
+        if removes_self && has_successor {
             let why = "this member is being removed from the cluster";
             self.tell_replica(ToReplica::TransferLeader { to: None, why });
             return;

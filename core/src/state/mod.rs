@@ -7,8 +7,10 @@
 //!                 '------- applied far enough ---------------> ReadReady
 //! ```
 //!
-//! Any number of inputs may be fed; outputs are settled when they are drained: everything applied
-//! since the last drain leaves as one batch for the store and one published view.
+//! The shell feeds any number of inputs, and then takes all outputs, which is a *drain*. Everything
+//! applied since the last drain leaves as one batch for the store and one published view. A
+//! *barrier* is Raft's ReadIndex. A leader is *primary* once it has applied an entry of its own
+//! term. A member is *fenced* while its data is corrupt (`repair.rs`).
 //!
 //! [`member`](crate::member) lists the duties of a shell.
 //!
@@ -37,6 +39,7 @@ mod membership_changes;
 mod outdated_members;
 mod outputs;
 mod own_proposals;
+mod pauses;
 mod proposals;
 mod reads;
 mod repair;
@@ -49,10 +52,10 @@ use alloc::vec::Vec;
 
 use ambiguous_roles::AmbiguousRoles;
 use backup_feed::BackupFeed;
-use disks::Disks;
-use member_reports::Reports;
-use membership_changes::{Changes, Transfers};
-use outdated_members::Outdated;
+use disks::LowDisks;
+use member_reports::MemberReports;
+use membership_changes::{ChangeQueue, Transfers};
+use outdated_members::OutdatedMembers;
 use quorate_proto::peer::ask::Question;
 use repair::{CorruptionReason, Integrity};
 use single_member::SingleMember;
@@ -104,6 +107,13 @@ struct BatchInFlight {
     finished: Option<Revision>,
 }
 
+/// The size of the store's files, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+struct DbSize {
+    allocated: u64,
+    in_use: u64,
+}
+
 /// The key-value state machine.
 #[derive(Debug)]
 pub struct State {
@@ -118,22 +128,22 @@ pub struct State {
     /// Whether auth was on, and its revision, when watch permissions were last checked.
     checked_rights: (bool, u64),
     pending: Pending,
-    membership_changes: Changes,
+    membership_changes: ChangeQueue,
     transfers: Transfers,
     followers: Followers,
     read_queue: ReadQueue<Reader>,
     /// As leader: the latest instant at which a quorum has confirmed that it led.
-    confirmed: Option<Time>,
+    leadership_confirmed_at: Option<Time>,
     single_member: SingleMember,
     leader_queries: LeaderQueries,
     /// Users who wait for the keys of a lease.
-    lease_askers: BTreeMap<Token, AuthInfo>,
+    lease_query_users: BTreeMap<Token, AuthInfo>,
     /// Lease renewals that wait for an entry to be applied, each until its deadline.
-    parked: Vec<(Time, Reader)>,
+    parked_renewals: Vec<(Time, Reader)>,
     announcer: Announcer,
     /// Whether this member must repeat its limits, because another member has other ones.
-    owes_limits: bool,
-    reports: Reports,
+    must_repeat_limits: bool,
+    reports: MemberReports,
     integrity: Integrity,
     compactor: AutoCompactor,
     /// The store's content as of the newest stored batch.
@@ -153,15 +163,16 @@ pub struct State {
     batches_in_flight: VecDeque<BatchInFlight>,
     /// The newest revision in the snapshot.
     stored_revision: Revision,
+    /// The number of snapshots that have replaced the store in this run.
     epoch: u64,
-    db_size: (u64, u64),
-    disks: Disks,
-    outdated: Outdated,
+    db_size: DbSize,
+    disks: LowDisks,
+    outdated: OutdatedMembers,
     ambiguous_roles: AmbiguousRoles,
     pub(crate) backup_feed: Option<BackupFeed>,
     memory: Memory,
     /// Clients that wait until a compaction's removals are durable.
-    physical: Vec<(Revision, Token)>,
+    physical_compactions: Vec<(Revision, Token)>,
     compact_at: Option<Time>,
     is_halted: bool,
     outputs: VecDeque<StateOutput>,
@@ -208,18 +219,18 @@ impl State {
             counters: Counters::default(),
             hub: new_hub(config, replicated.kv.revision()),
             pending: Pending::new(config),
-            membership_changes: Changes::default(),
+            membership_changes: ChangeQueue::default(),
             transfers: Transfers::new(),
             followers: Followers::default(),
             read_queue: ReadQueue::new(config.request_timeout()),
-            confirmed: None,
+            leadership_confirmed_at: None,
             single_member: SingleMember::default(),
-            lease_askers: BTreeMap::new(),
+            lease_query_users: BTreeMap::new(),
             leader_queries: LeaderQueries::new(config),
-            parked: Vec::new(),
+            parked_renewals: Vec::new(),
             announcer: Announcer::new(),
-            owes_limits: false,
-            reports: Reports::default(),
+            must_repeat_limits: false,
+            reports: MemberReports::default(),
             integrity,
             compactor: AutoCompactor::new(config, replicated.kv.revision(), now),
             snapshot,
@@ -228,13 +239,13 @@ impl State {
             batches_in_flight: VecDeque::new(),
             stored_revision: replicated.kv.revision(),
             epoch: 0,
-            db_size: (0, 0),
-            disks: Disks::default(),
-            outdated: Outdated::new(),
+            db_size: DbSize::default(),
+            disks: LowDisks::default(),
+            outdated: OutdatedMembers::new(),
             ambiguous_roles: AmbiguousRoles::default(),
             backup_feed: config.has_backup.then(BackupFeed::default),
             memory: Memory::default(),
-            physical: Vec::new(),
+            physical_compactions: Vec::new(),
             compact_at: None,
             is_halted: false,
             outputs: VecDeque::new(),
@@ -268,7 +279,7 @@ impl State {
     }
 
     fn respond(&mut self, token: Token, result: Result<Response, Refusal>) {
-        let asker = self.lease_askers.remove(&token);
+        let asker = self.lease_query_users.remove(&token);
         let result = match (asker, result) {
             (Some(who), Ok(response)) => self.check_lease_answer(&who, response),
             (_, result) => result,
@@ -299,27 +310,6 @@ impl State {
         }
     }
 
-    /// Advances the clock, never backwards. A leader that wakes more than an election timeout after
-    /// a due timer could not renew leases meanwhile, so it extends them all.
-    fn advance(&mut self, now: Time) {
-        let timeout = self.config.election_timeout;
-        if self.replicated.leases.is_primary()
-            && now.since(self.now) > timeout
-            && self.poll_timeout().is_some_and(|wake| now.since(wake.at) > timeout)
-        {
-            self.replicated.leases.promote(now, self.lease_extension());
-        }
-        self.now = self.now.max(now);
-    }
-
-    /// Wakes a primary lessor twice per election timeout. Without that it could not tell an idle
-    /// period from one in which it was not running.
-    fn presence(&self) -> Option<Wake> {
-        let is_needed = self.replicated.leases.is_primary() && !self.replicated.leases.is_empty();
-        let at = self.now + self.config.election_timeout / 2;
-        is_needed.then_some(Wake { at, timer: "lease presence" })
-    }
-
     fn handle_replica(&mut self, message: ToState) {
         match message {
             ToState::Committed { entries } => self.handle_committed(entries),
@@ -341,7 +331,7 @@ impl State {
                 self.announcer.on_facts();
             }
             ToState::TakeSnapshot => {
-                self.integrity.owes_snapshot = true;
+                self.integrity.is_snapshot_requested = true;
                 self.run_or_fence(Self::take_snapshot);
             }
         }
@@ -351,13 +341,17 @@ impl State {
         let before = core::mem::replace(&mut self.role, role);
         self.applied_batch.has_new_view = true;
         self.hub.set_term(role.term);
-        self.log_end.take_if(|_| role.leader.is_some());
+        if role.leader.is_some() {
+            self.log_end = None;
+        }
         if !role.is_leader || role.term != before.term {
+            // Also if this member leads again: another leader may have renewed leases or changed
+            // the members between the two terms.
             self.replicated.leases.demote();
-            self.confirmed = None;
+            self.leadership_confirmed_at = None;
             self.membership_changes.clear();
-            for (_, reader) in core::mem::take(&mut self.parked) {
-                self.hand_on(reader);
+            for (_, reader) in core::mem::take(&mut self.parked_renewals) {
+                self.forward_to_leader(reader);
             }
         }
         if role != before && role.leader.is_some() {
@@ -387,7 +381,7 @@ impl State {
         self.settle_transfers();
         self.send_unsent();
         if role.is_leader {
-            self.answer_own_questions();
+            self.take_over_forwarded_queries();
         }
     }
 
@@ -401,7 +395,7 @@ impl State {
         self.applied_batch = AppliedBatch::of_opened_store(&self.replicated, &self.config);
         self.compact_at = self.replicated.kv.is_compacting().then_some(self.now);
         if self.compact_at.is_none() {
-            self.release_physical(self.replicated.kv.compacted());
+            self.answer_physical_compactions(self.replicated.kv.compacted());
         }
         self.hub.on_installed(self.replicated.kv.now());
         self.check_watches();
@@ -421,13 +415,15 @@ impl State {
         let revision = covered.last().map(|batch| batch.revision);
         self.batches_in_flight.retain(|batch| batch.number > number || batch.sync.is_some());
         if let Some(revision) = revision {
+            // Not the current revision: the records of later batches are not in this snapshot, and
+            // must stay in memory.
             self.stored_revision = self.stored_revision.max(revision);
-            self.show(snapshot);
+            self.switch_snapshot(snapshot);
         }
     }
 
     /// Reads from this snapshot from now on, and releases the previous one.
-    fn show(&mut self, snapshot: Arc<dyn StateRead>) {
+    fn switch_snapshot(&mut self, snapshot: Arc<dyn StateRead>) {
         self.snapshot = Arc::clone(&snapshot);
         self.replicated.kv.on_stored(self.stored_revision, snapshot);
         if self.compact_at.is_none() && self.replicated.kv.is_compacting() {
@@ -449,7 +445,7 @@ impl State {
                 self.tell_replica(ToReplica::Synced { metadata });
             }
             if let Some(finished) = batch.finished {
-                self.release_physical(finished);
+                self.answer_physical_compactions(finished);
             }
         }
     }
@@ -457,11 +453,13 @@ impl State {
     /// Gives the replica the snapshot that it has asked for. The replica does not ask again, so a
     /// member that cannot read its store owes that snapshot until its repair.
     fn take_snapshot(&mut self) -> Result<(), StorageFault> {
-        if self.integrity.is_fenced() || !self.integrity.owes_snapshot {
+        if self.integrity.is_fenced() || !self.integrity.is_snapshot_requested {
             return Ok(());
         }
+        // The store may lag behind the applied index. With that index, the receiver would skip
+        // entries whose rows it has not got.
         let metadata = Progress::load(self.snapshot.as_ref())?.metadata;
-        self.integrity.owes_snapshot = false;
+        self.integrity.is_snapshot_requested = false;
         let snapshot = Arc::clone(&self.snapshot).into();
         self.tell_replica(ToReplica::SnapshotTaken { metadata, snapshot });
         Ok(())
@@ -476,7 +474,7 @@ impl Machine for State {
         if self.is_halted {
             return;
         }
-        self.advance(now);
+        self.advance_clock(now);
         if input.is_service() {
             self.hub.note_served(self.now);
         }
@@ -503,7 +501,7 @@ impl Machine for State {
             StateInput::StreamClosed { stream } => self.hub.close(stream),
             StateInput::EtcdMembers { members } => self.handle_etcd_members(members),
             StateInput::Stored { number, snapshot } => self.handle_stored(number, snapshot),
-            StateInput::FilesRewritten { snapshot } => self.show(snapshot),
+            StateInput::FilesRewritten { snapshot } => self.switch_snapshot(snapshot),
             StateInput::Synced { number } => self.handle_synced(number),
             StateInput::Installed { snapshot } => {
                 if let Err(fault) = self.handle_installed(snapshot) {
@@ -522,7 +520,7 @@ impl Machine for State {
             StateInput::ChangeRefusal { refusal, .. } => self.handle_refusal(refusal),
             StateInput::Report { from, report } => self.handle_report(from, &report),
             StateInput::DbSize { allocated, in_use, is_disk_low } => {
-                self.db_size = (allocated, in_use);
+                self.db_size = DbSize { allocated, in_use };
                 self.applied_batch.has_new_view = true;
                 self.handle_disk(is_disk_low);
             }
@@ -539,7 +537,7 @@ impl Machine for State {
         if self.is_halted {
             return;
         }
-        self.advance(now);
+        self.advance_clock(now);
         self.on_late_requests();
         self.settle_transfers();
         self.on_late_reads();
@@ -568,8 +566,8 @@ impl Machine for State {
         let catch_up = self.hub.catch_up_due().filter(|_| is_sound);
         let catch_up = catch_up.map(|at| Wake { at: at.max(self.now), timer: "watch catch-up" });
         let compact = self.compact_at.map(|at| Wake { at, timer: "compaction" });
-        let leader = self.role.is_leader;
-        let may_ask = self.role.leader.is_some() && !leader;
+        let is_leader = self.role.is_leader;
+        let may_ask = self.role.leader.is_some() && !is_leader;
         let wakes = [
             catch_up,
             compact,
@@ -577,16 +575,16 @@ impl Machine for State {
             self.transfer_timeout(),
             self.read_queue.poll_timeout(),
             self.leader_queries.poll_timeout(may_ask),
-            self.parked.first().map(|(at, _)| Wake { at: *at, timer: "renewal" }),
-            self.presence(),
+            self.parked_renewals.first().map(|(at, _)| Wake { at: *at, timer: "renewal" }),
+            self.pause_detection_timer(),
             self.integrity.poll_timeout().filter(|_| self.role.leader.is_some()),
             self.announcer.poll_timeout().filter(|_| is_sound && self.role.leader.is_some()),
-            self.reports.poll_timeout(leader).filter(|_| self.role.leader.is_some()),
+            self.reports.poll_timeout(is_leader).filter(|_| self.role.leader.is_some()),
             self.disks
                 .poll_timeout(self.has_disk_alarm() || !self.outdated.is_empty())
                 .filter(|_| self.replicated.leases.is_primary()),
             self.compactor.poll_timeout(),
-            self.replicated.leases.poll_timeout().filter(|_| is_sound && leader),
+            self.replicated.leases.poll_timeout().filter(|_| is_sound && is_leader),
             self.hub.poll_timeout(),
         ];
         wakes.into_iter().fold(None, Wake::earlier)

@@ -14,18 +14,18 @@ use crate::ids::MemberId;
 use crate::member::Note;
 
 /// Members with a release that is too old, as reported to this leader.
-pub(super) type Outdated = BTreeSet<MemberId>;
+pub(super) type OutdatedMembers = BTreeSet<MemberId>;
 
 impl State {
     /// Notes whether a member's release is too old for the cluster.
     pub(super) fn note_outdated(&mut self, member: MemberId, is_outdated: bool) {
-        let is_news = match is_outdated {
+        let has_changed = match is_outdated {
             true => self.outdated.insert(member),
             false => self.outdated.remove(&member),
         };
-        if is_news {
+        if has_changed {
             self.note(Note::MemberOutdated { member, is_outdated });
-            self.disks.hurry(self.now);
+            self.disks.make_due(self.now);
         }
     }
 }

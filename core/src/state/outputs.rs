@@ -1,4 +1,8 @@
 //! Outputs of a drain: one batch for the store, one view, and read barriers.
+//!
+//! A *drain* is the shell taking all outputs after any number of inputs. A *view* is an immutable
+//! snapshot of the state for readers, and its *facts* are all in it but the keys. A *barrier* is
+//! Raft's ReadIndex. A *fenced* member has corrupt data, and serves nothing.
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
@@ -28,12 +32,13 @@ pub(super) struct AppliedBatch {
     pub(super) writes: Vec<Write>,
     /// The revision that the store has once all earlier batches are written.
     pub(super) revision_before: Revision,
-    /// The revisions to which recoveries have raised it since.
+    /// The revisions to which recoveries have made the store's revision jump since then.
     pub(super) raised: Vec<Revision>,
     pub(super) has_applied: bool,
     pub(super) has_new_conf_state: bool,
     pub(super) has_new_view: bool,
     pub(super) has_new_facts: bool,
+    /// The revision of a compaction whose last removals are in `writes`.
     pub(super) finished: Option<Revision>,
     /// Entries and bytes applied since the store was last asked to sync.
     pub(super) entries_since_sync: u64,
@@ -58,8 +63,8 @@ impl State {
     /// Turns everything fed since the last drain into outputs.
     pub(super) fn collect_outputs(&mut self) {
         self.send_report();
-        self.look_after_alarms();
-        self.look_after_disks();
+        self.update_corrupt_alarm();
+        self.manage_low_disks();
         if self.integrity.is_fenced() {
             return self.collect_fenced_outputs();
         }
@@ -81,26 +86,28 @@ impl State {
             self.outputs.push_back(StateOutput::Stream { stream, frame });
         }
         if core::mem::take(&mut self.applied_batch.has_new_view)
-            || self.has_new_audience()
+            || self.have_watch_counts_changed()
             || self.is_single_member() != self.published_facts.is_single_member
         {
             self.publish();
         }
+        // Readers get the newest published view, so that must show all that is applied by now.
         self.release_readers();
         if self.role.leader.is_some() {
             while let Some(context) = self.read_queue.poll_barrier(self.now) {
                 self.tell_replica(ToReplica::Barrier { context });
             }
         }
-        self.send_questions();
+        self.send_lease_queries();
     }
 
-    /// Settles a fenced member: it publishes its status, but serves nothing.
+    /// The outputs of a fenced member: it publishes its status, but serves nothing.
     fn collect_fenced_outputs(&mut self) {
-        if core::mem::take(&mut self.applied_batch.has_new_view) || self.has_new_audience() {
+        if core::mem::take(&mut self.applied_batch.has_new_view) || self.have_watch_counts_changed()
+        {
             self.publish();
         }
-        self.send_questions();
+        self.send_lease_queries();
     }
 
     /// Sends everything applied as one batch, with the applied index inside.
@@ -114,21 +121,26 @@ impl State {
         let before = core::mem::replace(&mut self.applied_batch.revision_before, revision);
         let raised = core::mem::take(&mut self.applied_batch.raised);
         if let Err(fault) = self.replicated.kv.check_batch(before, &raised, &writes) {
-            // The backup would store the same rows.
+            // These rows are wrong, so neither the backup nor a client may learn of them.
             self.backup_feed = None;
             self.outputs.clear();
             return self.halt(fault);
         }
         let has_new_conf_state = core::mem::take(&mut self.applied_batch.has_new_conf_state);
         writes.append(&mut self.replicated.rows_due);
-        let full = core::iter::from_fn(|| self.replicated.kv.poll_key_metadata());
-        writes.extend(full.take(KEY_METADATA_ROWS_PER_BATCH));
+        let key_metadata_rows = core::iter::from_fn(|| self.replicated.kv.poll_key_metadata());
+        writes.extend(key_metadata_rows.take(KEY_METADATA_ROWS_PER_BATCH));
         let progress = &self.replicated.progress;
+        // The applied index is stored atomically with the rows. Otherwise a restart would apply an
+        // entry twice, or skip it.
         progress.encode(has_new_conf_state, &mut writes);
         let index = progress.metadata.index;
         let digest = progress.digest;
         writes.push(self.replicated.checksums.after(&writes, index));
-        let finished = self.applied_batch.finished.take().filter(|_| !self.physical.is_empty());
+        let finished =
+            self.applied_batch.finished.take().filter(|_| !self.physical_compactions.is_empty());
+        // The log makes entries durable, so most batches need no fsync. One is due when a client
+        // waits for a compaction, or so that the replica can truncate its log.
         let is_sync_due = finished.is_some()
             || self.applied_batch.entries_since_sync >= self.config.snapshot_count
             || self.applied_batch.bytes_since_sync >= self.config.log_bytes_max / 8;
@@ -145,13 +157,13 @@ impl State {
         self.outputs.push_back(StateOutput::Store(batch));
         if has_applied {
             self.applied_batch.has_new_view = true;
-            self.reconsider_parked();
+            self.retry_parked_renewals();
             self.tell_replica(ToReplica::Applied { index, digest });
         }
     }
 
     /// Whether the number of watchers has changed since the last view, which contains it.
-    fn has_new_audience(&self) -> bool {
+    fn have_watch_counts_changed(&self) -> bool {
         let published_facts = &self.published_facts;
         (published_facts.streams, published_facts.watchers, published_facts.watchers_behind)
             != (self.hub.streams(), self.hub.watchers(), self.hub.behind())
@@ -172,8 +184,8 @@ impl State {
             log_end: self.log_end,
             committed: self.committed,
             role: self.role,
-            db_size: self.db_size.0,
-            db_size_in_use: self.db_size.1,
+            db_size: self.db_size.allocated,
+            db_size_in_use: self.db_size.in_use,
             is_disk_low: self.disks.is_low,
             is_paused: self.is_paused(),
             is_fenced: self.integrity.is_fenced(),
@@ -227,8 +239,8 @@ impl State {
             removed: members.removed(),
             auth: self.replicated.auth.clone(),
             alarms: self.replicated.alarms.list(),
-            cluster_version: members.version().map_or(Arc::default(), shared),
-            downgrade: members.downgrade().map(shared),
+            cluster_version: members.version().map_or(Arc::default(), version_text),
+            downgrade: members.downgrade().map(version_text),
             apply_rules: self.replicated.rules,
             is_published,
             learner_serves_watches: config.learner_serves_watches,
@@ -263,11 +275,11 @@ impl State {
     }
 
     /// Answers clients that waited until a compaction was complete on the disk.
-    pub(super) fn release_physical(&mut self, finished: Revision) {
+    pub(super) fn answer_physical_compactions(&mut self, finished: Revision) {
         let header = self.header();
-        for (revision, token) in core::mem::take(&mut self.physical) {
+        for (revision, token) in core::mem::take(&mut self.physical_compactions) {
             if revision > finished {
-                self.physical.push((revision, token));
+                self.physical_compactions.push((revision, token));
                 continue;
             }
             let mut response = Response::Compact(pb::CompactionResponse::default());
@@ -277,6 +289,6 @@ impl State {
     }
 }
 
-fn shared(version: MinorVersion) -> Arc<str> {
+fn version_text(version: MinorVersion) -> Arc<str> {
     Arc::from(version.to_string())
 }

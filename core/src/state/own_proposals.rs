@@ -22,7 +22,7 @@ pub(super) fn checkpoint_request(checkpoints: &[pb::LeaseCheckpoint]) -> Interna
 impl State {
     /// Proposes the core's own work: compactions, revokes of expired leases, checkpoints.
     pub(super) fn on_upkeep(&mut self) {
-        self.compact_old();
+        self.auto_compact();
         if !self.role.is_leader || self.integrity.is_fenced() {
             return;
         }
@@ -50,7 +50,7 @@ impl State {
         }
     }
 
-    fn compact_old(&mut self) {
+    fn auto_compact(&mut self) {
         let kv = &self.replicated.kv;
         let may_ask = self.role.is_leader;
         let target = self.compactor.poll(self.now, kv.revision(), kv.compacted(), may_ask);

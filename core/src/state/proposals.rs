@@ -1,5 +1,8 @@
 //! Requests that go through the log: checked, proposed, and given up when they get lost.
 //! `committed.rs` answers those that are applied.
+//!
+//! An *envelope* is etcd's `InternalRaftRequest`. Each proposal has a [`Waiter`], which says who
+//! gets its result: a client, or a task of this member.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::{self as pb, InternalRaftRequest};
@@ -47,7 +50,7 @@ impl State {
         let conditions = Conditions {
             quota: self.replicated.limits.quota_bytes().unwrap_or(self.config.quota_backend_bytes),
             apply_gap: self.committed.get().saturating_sub(self.published_facts.applied.get()),
-            db_size: self.db_size.1,
+            db_size: self.db_size.in_use,
             memory: self.memory,
             is_busy: self.pending.len() > 0,
         };
@@ -65,7 +68,7 @@ impl State {
             Request::Downgrade(request) => return self.admit_downgrade(token, &request),
             Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_) => {
                 if matches!(request, Request::LeaseTimeToLive(ask) if ask.keys) {
-                    self.lease_askers.insert(token, who);
+                    self.lease_query_users.insert(token, who);
                 }
                 return self.admit_lease_query(token, request);
             }
@@ -85,20 +88,22 @@ impl State {
             Request::Compact(compaction) if compaction.physical => Waiter::Physical(token),
             _ => Waiter::Client(token),
         };
-        let is_short = self.disks.is_short;
-        let has_space = admit::check_space(&request, &self.replicated.alarms, is_short);
+        let is_refusing_writes = self.disks.is_refusing_writes;
+        let space_check = admit::check_space(&request, &self.replicated.alarms, is_refusing_writes);
         let Some(mut envelope) = admit::envelope(request) else { return Ok(()) };
         if let Some(grant) = &mut envelope.lease_grant
             && grant.id == 0
         {
+            // The ID is chosen before the proposal, so that all members grant the same one.
             grant.id = self.pick_lease_id();
         }
         self.check_reads(&who, &envelope)?;
         self.replicated.auth.auth_store.check_proposal(&who, &envelope, self.replicated.rules)?;
         self.check_safe_for_etcd(&envelope, &waiter)?;
         let (id, data) = self.encode_entry(&who, envelope)?;
-        // etcd refuses this last of all, when it applies the entry; here it is refused before.
-        has_space?;
+        // etcd finds a lack of space only when it applies the entry. So that clients get the same
+        // error as there, all other checks come first.
+        space_check?;
         self.submit(id, data, waiter)
     }
 
@@ -119,9 +124,10 @@ impl State {
         waiter: Waiter,
     ) -> Result<(), Refusal> {
         self.check_safe_for_etcd(&envelope, &waiter)?;
-        let mut grants = self.replicated.grants_meant_by(&envelope);
+        let mut grants = self.replicated.grant_indexes_for(&envelope);
         if self.has_etcd_members() {
-            // They would ignore the indexes, also before the cluster is back at their rules.
+            // etcd ignores the grant indexes, and would apply an entry that other members skip.
+            // That holds even before the cluster has gone back to etcd's rules.
             grants.clear();
         }
         let has_begun_beside_etcd = self.replicated.announces_etcd_rules(&envelope);
@@ -159,19 +165,21 @@ impl State {
         kind: EntryKind,
         waiter: Waiter,
     ) -> Result<(), Refusal> {
-        let sending = self.pending.insert(self.now, id, data, kind, waiter, self.led_in())?;
+        let sending =
+            self.pending.insert(self.now, id, data, kind, waiter, self.term_with_known_leader())?;
         self.send_to_leader(sending);
         Ok(())
     }
 
     /// Returns the current term, if its leader is known.
-    fn led_in(&self) -> Option<Term> {
+    fn term_with_known_leader(&self) -> Option<Term> {
         self.role.leader.map(|_| self.role.term)
     }
 
-    fn send_to_leader(&mut self, all: impl IntoIterator<Item = Sending>) {
-        let (Some(leader), in_term) = (self.role.leader, self.role.term) else { return };
-        for sending in all {
+    fn send_to_leader(&mut self, proposals: impl IntoIterator<Item = Sending>) {
+        let Some(leader) = self.role.leader else { return };
+        let in_term = self.role.term;
+        for sending in proposals {
             if sending.kind != EntryKind::Normal {
                 self.send_change(leader, sending);
                 continue;
@@ -188,7 +196,7 @@ impl State {
 
     /// Sends proposals that waited for a leader, if one is known.
     pub(super) fn send_unsent(&mut self) {
-        if let Some(term) = self.led_in() {
+        if let Some(term) = self.term_with_known_leader() {
             let unsent = self.pending.send(term);
             self.send_to_leader(unsent);
         }
@@ -207,11 +215,12 @@ impl State {
 
     pub(super) fn handle_dropped(&mut self, id: RequestId, in_term: Term) {
         self.on_change_dropped(id, in_term);
+        // The proposal may have been sent again in a later term. That attempt can still commit.
         if !self.pending.is_sent_in(id, in_term) {
             return;
         }
         // If the leader is still the same and refuses the proposal, it is overloaded.
-        let is_refused = self.led_in() == Some(in_term);
+        let is_refused = self.term_with_known_leader() == Some(in_term);
         if !is_refused && self.pending.take_back(id) {
             return self.send_unsent();
         }
@@ -221,7 +230,7 @@ impl State {
         }
     }
 
-    /// Keeps the write of a caller that has gone from being proposed later: it could overwrite
+    /// Withdraws the write of a caller that has gone. If it were proposed later, it could overwrite
     /// what that caller has written since.
     pub(super) fn handle_call_ended(&mut self, token: Token) {
         let Some(id) = self.pending.id_of(token) else { return };

@@ -1,4 +1,12 @@
 //! Linearizable reads and lease queries, which wait until this member is known to be current.
+//!
+//! A *barrier* is Raft's ReadIndex: it is *reached* when a quorum has confirmed the leader, and its
+//! readers are *released* when its index is applied here.
+//!
+//! A *lease query* (a [`Question`]) is a renewal or a `LeaseTimeToLive`. Only the *primary* has
+//! deadlines and can answer it: that is the leader, once it has applied an entry of its own term.
+//! Other members forward it in an [`Ask`]. A renewal is *parked* while it waits for an entry:
+//! either the revoke of its expired lease, or the *clear* that removes the lease's checkpoint.
 
 use alloc::vec::Vec;
 
@@ -28,11 +36,13 @@ impl Reader {
 }
 
 impl State {
-    /// Notes that a barrier was reached: the leader still led when it was asked for.
+    /// Handles a reached barrier, which proves that the leader still led when it was requested.
     pub(super) fn handle_reached(&mut self, context: BarrierId, index: LogIndex) {
         let asked_at = self.read_queue.handle_reached(context, index);
         if self.role.is_leader {
-            self.confirmed = self.confirmed.max(asked_at);
+            // The time of the request counts, not that of the response, which may have been delayed
+            // beyond the next election.
+            self.leadership_confirmed_at = self.leadership_confirmed_at.max(asked_at);
             self.single_member.handle_reached(context, index);
         }
     }
@@ -78,9 +88,9 @@ impl State {
             Reader::Local(_, question) | Reader::Remote(_, _, question) => *question,
         };
         if !self.replicated.leases.is_primary() {
-            return self.hand_on(reader);
+            return self.forward_to_leader(reader);
         }
-        match self.consider(&question) {
+        match self.answer_or_propose_clear(&question) {
             Some(outcome) => self.reply(reader, outcome),
             None => self.park(reader),
         }
@@ -88,7 +98,7 @@ impl State {
 
     /// Passes a client's lease query on to the new leader. Queries of other members are dropped,
     /// because those ask again by themselves.
-    pub(super) fn hand_on(&mut self, reader: Reader) {
+    pub(super) fn forward_to_leader(&mut self, reader: Reader) {
         if let Reader::Local(token, question) = reader
             && let Err(refusal) = self.leader_queries.insert(self.now, token, question)
         {
@@ -106,21 +116,21 @@ impl State {
 
     /// Keeps a renewal until an entry is applied: the lease's revoke, or a cleared checkpoint.
     fn park(&mut self, reader: Reader) {
-        if self.parked.len() >= PENDING_REQUESTS_MAX {
+        if self.parked_renewals.len() >= PENDING_REQUESTS_MAX {
             return self.refuse_reader(reader, Refusal::RequestTooManyRequests);
         }
-        self.parked.push((self.now + self.config.request_timeout(), reader));
+        self.parked_renewals.push((self.now + self.config.request_timeout(), reader));
     }
 
     /// Answers renewals for which the newly applied entries were enough.
-    pub(super) fn reconsider_parked(&mut self) {
-        for (deadline, reader) in core::mem::take(&mut self.parked) {
+    pub(super) fn retry_parked_renewals(&mut self) {
+        for (deadline, reader) in core::mem::take(&mut self.parked_renewals) {
             let (Reader::Local(_, question) | Reader::Remote(_, _, question)) = &reader else {
                 continue;
             };
-            match self.look_up(question) {
+            match self.answer_from_lessor(question) {
                 Some(outcome) => self.reply(reader, outcome),
-                None => self.parked.push((deadline, reader)),
+                None => self.parked_renewals.push((deadline, reader)),
             }
         }
     }
@@ -128,24 +138,26 @@ impl State {
     /// Refuses the renewals whose entry will not come, so that their clients try again while the
     /// lease lasts.
     pub(super) fn refuse_renewals(&mut self, lease: LeaseId, refusal: Refusal) {
-        let refused = self.parked.extract_if(.., |(_, reader)| reader.renews(lease));
+        let refused = self.parked_renewals.extract_if(.., |(_, reader)| reader.renews(lease));
         for (_, reader) in Vec::from_iter(refused) {
             self.refuse_reader(reader, refusal);
         }
     }
 
-    /// Proposes another clear if renewals still wait. The lease table cannot tell the clear that is
-    /// applied from an earlier one that was dropped.
+    /// Handles an applied clear, and proposes another one if renewals still wait. The lessor may
+    /// have taken this clear for an earlier one that was dropped. It then still counts a checkpoint
+    /// between the two as in flight, and the renewals would wait until they time out.
     pub(super) fn on_cleared(&mut self, lease: LeaseId) {
         if self.replicated.leases.has_checkpoint_in_flight(lease)
-            && self.parked.iter().any(|(_, reader)| reader.renews(lease))
+            && self.parked_renewals.iter().any(|(_, reader)| reader.renews(lease))
             && let Err(refusal) = self.clear_checkpoint(lease)
         {
             self.refuse_renewals(lease, refusal);
         }
     }
 
-    /// Keeps the reads of a lost leader for the next one, if that is known or about to be.
+    /// Handles reads whose barrier went to a leader that is gone. With fast failover they wait for
+    /// the next leader, if that is known or being elected. Otherwise they fail, as in etcd.
     pub(super) fn on_barriers_lost(&mut self) {
         if self.config.has_fast_failover && (self.role.leader.is_some() || self.facts.is_electing) {
             self.read_queue.ask_again();
@@ -171,8 +183,9 @@ impl State {
                 self.refuse_reader(reader, Refusal::Timeout);
             }
         }
-        let late = self.parked.iter().take_while(|(deadline, _)| *deadline <= self.now).count();
-        for (_, reader) in self.parked.drain(..late).collect::<Vec<_>>() {
+        let late =
+            self.parked_renewals.iter().take_while(|(deadline, _)| *deadline <= self.now).count();
+        for (_, reader) in self.parked_renewals.drain(..late).collect::<Vec<_>>() {
             self.refuse_reader(reader, Refusal::Timeout);
         }
         while let Some(token) = self.leader_queries.poll_late(self.now) {
@@ -188,7 +201,9 @@ impl State {
                 let result = Err(refusal);
                 self.outputs.push_back(StateOutput::ReadReady { token, result });
             }
-            Reader::Local(..) if refusal == Refusal::LeaderChanged => self.hand_on(reader),
+            Reader::Local(..) if refusal == Refusal::LeaderChanged => {
+                self.forward_to_leader(reader)
+            }
             Reader::Local(token, _) | Reader::Downgrade(token, _) => {
                 self.respond(token, Err(refusal));
             }
@@ -223,7 +238,7 @@ impl State {
     }
 
     /// Answers queries meant for another leader, because this member leads now.
-    pub(super) fn answer_own_questions(&mut self) {
+    pub(super) fn take_over_forwarded_queries(&mut self) {
         for (token, question) in self.leader_queries.drain() {
             if self.read_queue.enter(self.now, Reader::Local(token, question)).is_err() {
                 self.respond(token, Err(Refusal::RequestTooManyRequests));
@@ -231,7 +246,7 @@ impl State {
         }
     }
 
-    pub(super) fn send_questions(&mut self) {
+    pub(super) fn send_lease_queries(&mut self) {
         let Some(leader) = self.role.leader.filter(|_| !self.role.is_leader) else { return };
         for ask in self.leader_queries.poll_due(self.now) {
             let message = PeerMessage { message: Some(Message::Ask(ask)) };
@@ -242,7 +257,7 @@ impl State {
     pub(super) fn handle_ask(&mut self, from: MemberId, ask: Ask) {
         let Some(question) = ask.question else { return };
         if !self.role.is_leader || self.integrity.is_fenced() {
-            // The sender asks again, then of the current leader.
+            // No refusal is needed: the sender repeats its query to whoever leads then.
             return;
         }
         let reader = Reader::Remote(from, ask.id, question);
@@ -261,13 +276,14 @@ impl State {
         match question {
             Question::KeepAlive(renewal) => {
                 let leases = &self.replicated.leases;
-                let knows_it = leases.is_primary() && leases.exists(LeaseId(renewal.id));
-                let is_sure = knows_it && self.led_recently();
-                if !is_sure {
+                let has_lease = leases.is_primary() && leases.exists(LeaseId(renewal.id));
+                let can_renew_locally = has_lease && self.led_recently();
+                if !can_renew_locally {
                     crate::probe!("lease renewal needed a read barrier");
                 }
-                !is_sure
+                !can_renew_locally
             }
+            // A deposed leader would show a lease that its successor has renewed or revoked.
             Question::Lease(_) => true,
         }
     }
@@ -277,15 +293,17 @@ impl State {
     /// messages may have been in transit for longer than a successor's election took.
     fn led_recently(&self) -> bool {
         let is_recent = |at: Time| self.now.since(at) < self.config.election_timeout / 2;
-        self.confirmed.is_some_and(is_recent)
+        self.leadership_confirmed_at.is_some_and(is_recent)
     }
 
     /// Answers a query from the lease table, or proposes the entry that the answer depends on.
-    fn consider(&mut self, question: &Question) -> Option<Outcome> {
-        let Question::KeepAlive(renewal) = question else { return self.look_up(question) };
+    fn answer_or_propose_clear(&mut self, question: &Question) -> Option<Outcome> {
+        let Question::KeepAlive(renewal) = question else {
+            return self.answer_from_lessor(question);
+        };
         match self.clear_checkpoint(LeaseId(renewal.id)) {
             Ok(true) => None,
-            Ok(false) => self.look_up(question),
+            Ok(false) => self.answer_from_lessor(question),
             Err(refusal) => Some(Outcome::Refused(refusal.name().into())),
         }
     }
@@ -300,7 +318,7 @@ impl State {
     }
 
     /// Answers a query from the lease table; `None` if the answer has to wait for an entry.
-    fn look_up(&mut self, question: &Question) -> Option<Outcome> {
+    fn answer_from_lessor(&mut self, question: &Question) -> Option<Outcome> {
         let outcome = match question {
             Question::KeepAlive(renewal) => {
                 let id = LeaseId(renewal.id);
@@ -310,6 +328,7 @@ impl State {
                         ttl
                     }
                     Ok(Renewal::ClearFirst | Renewal::Expired) => return None,
+                    // As in etcd, a TTL of 0 tells the client that its lease is gone.
                     Err(Refusal::LeaseNotFound) => 0,
                     Err(refusal) => return Some(Outcome::Refused(refusal.name().into())),
                 };

@@ -5,8 +5,11 @@
 //!   stored data cannot be read ----------+--> fenced ... WantSnapshot ------> repaired
 //! ```
 //!
-//! A fenced member answers no client, sends no watch events and applies nothing. It still votes and
-//! keeps its log, which is sound, so it looks like a lagging follower. A member whose digest
+//! The *digest* is a running hash of the rows that entries have written. Followers report theirs,
+//! and the leader sends a [`Correction`] with the majority's digest to one that differs.
+//!
+//! A *fenced* member answers no client, sends no watch events and applies nothing. It still votes
+//! and keeps its log, which is sound, so it looks like a lagging follower. A member whose digest
 //! differs raises the CORRUPT alarm for itself, and all members refuse changes until it is
 //! repaired; damage found by a read affects no other member.
 //!
@@ -47,12 +50,12 @@ const ALARM_GRACE: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum CorruptionReason {
     /// Its digest is not the majority's after that entry.
-    Differs(LogIndex),
+    DigestMismatch(LogIndex),
     /// It cannot be read.
     Damaged(StorageFault),
 }
 
-/// Corruption that this member knows of: its own, and as leader that of others.
+/// What this member knows about corrupt data: its own, and as leader that of its followers.
 #[derive(Debug)]
 pub(super) struct Integrity {
     pub(super) digest_history: DigestHistory,
@@ -60,11 +63,11 @@ pub(super) struct Integrity {
     corruption: Option<CorruptionReason>,
     repairs: u32,
     /// Until then this member clears its own alarm, because it was repaired.
-    repaired_until: Option<Time>,
+    clears_alarm_until: Option<Time>,
     /// When alarms are checked next.
     next_at: Time,
     /// Whether the replica waits for a snapshot.
-    pub(super) owes_snapshot: bool,
+    pub(super) is_snapshot_requested: bool,
 }
 
 impl Integrity {
@@ -79,12 +82,12 @@ impl Integrity {
             comparison: Comparison::default(),
             corruption: fenced_at.map(|index| match index {
                 0 => CorruptionReason::Damaged(StorageFault::damage("the store was damaged")),
-                index => CorruptionReason::Differs(LogIndex(index)),
+                index => CorruptionReason::DigestMismatch(LogIndex(index)),
             }),
             repairs: 0,
-            repaired_until: None,
+            clears_alarm_until: None,
             next_at: Time::ZERO,
-            owes_snapshot: false,
+            is_snapshot_requested: false,
         })
     }
 
@@ -99,25 +102,25 @@ impl Integrity {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Wake> {
-        let is_due = matches!(self.corruption, Some(CorruptionReason::Differs(_)))
-            || self.repaired_until.is_some();
+        let is_due = matches!(self.corruption, Some(CorruptionReason::DigestMismatch(_)))
+            || self.clears_alarm_until.is_some();
         is_due.then_some(Wake { at: self.next_at, timer: "corruption alarm" })
     }
 
     pub(super) fn check_invariants(&self, state: &State, timer: Timer) {
-        let Self { corruption, repairs, repaired_until, .. } = self;
+        let Self { corruption, repairs, clears_alarm_until, .. } = self;
         let begun = repairs + u32::from(self.is_fenced());
         assert!(begun <= REPAIRS_MAX, "{begun} repairs were begun in one run");
-        assert!(self.is_fenced() || !self.owes_snapshot, "a sound member owes a snapshot");
-        assert!(*repairs > 0 || repaired_until.is_none(), "a repair was not counted");
-        let has_alarm =
-            matches!(corruption, Some(CorruptionReason::Differs(_))) || repaired_until.is_some();
+        assert!(self.is_fenced() || !self.is_snapshot_requested, "a sound member owes a snapshot");
+        assert!(*repairs > 0 || clears_alarm_until.is_none(), "a repair was not counted");
+        let has_alarm = matches!(corruption, Some(CorruptionReason::DigestMismatch(_)))
+            || clears_alarm_until.is_some();
         if has_alarm && state.role.leader.is_some() {
             timer.check_interval("the corruption alarm", self.next_at, RETRY);
-            let is_over = repaired_until.is_some_and(|until| until + RETRY < self.next_at);
-            assert!(!is_over, "a member still clears its alarm after {repaired_until:?}");
+            let is_over = clears_alarm_until.is_some_and(|until| until + RETRY < self.next_at);
+            assert!(!is_over, "a member still clears its alarm after {clears_alarm_until:?}");
         }
-        self.comparison.check_invariants(|id| state.may_report(id));
+        self.comparison.check_invariants(|id| state.may_hold_report_of(id));
         if !self.is_fenced() {
             let progress = &state.replicated.progress;
             self.digest_history.check_invariants((progress.metadata.index, progress.digest));
@@ -136,11 +139,11 @@ impl State {
         {
             return self.halt(fault.clone());
         }
-        let others =
+        let other_voters =
             self.replicated.members.voters().filter(|id| *id != self.config.member).count();
-        if others == 0 || self.integrity.repairs >= REPAIRS_MAX {
+        if other_voters == 0 || self.integrity.repairs >= REPAIRS_MAX {
             return self.halt(match corruption {
-                CorruptionReason::Damaged(fault) if others == 0 => StorageFault {
+                CorruptionReason::Damaged(fault) if other_voters == 0 => StorageFault {
                     what: format!(
                         "{}; no other member has its data: start again, which repairs the store \
                          if the log begins with the first entry; otherwise restore a snapshot",
@@ -149,13 +152,15 @@ impl State {
                     ..fault
                 },
                 CorruptionReason::Damaged(fault) => fault,
-                CorruptionReason::Differs(index) => StorageFault::new(format!(
+                CorruptionReason::DigestMismatch(index) => StorageFault::new(format!(
                     "the state differs from the majority's after entry {index}, again: move the \
                      data directory away and add the member anew"
                 )),
             });
         }
-        if let CorruptionReason::Differs(index) = corruption {
+        if let CorruptionReason::DigestMismatch(index) = corruption {
+            // Wrong data reads without an error, so only a stored fence keeps a restart from
+            // serving it.
             self.applied_batch.writes.push(fenced_row(Some(index)));
             self.send_batch();
             if self.is_halted {
@@ -163,7 +168,7 @@ impl State {
             }
         }
         let why = match &corruption {
-            CorruptionReason::Differs(index) => {
+            CorruptionReason::DigestMismatch(index) => {
                 format!("it differs from the majority's after entry {index}")
             }
             CorruptionReason::Damaged(fault) => fault.what.clone(),
@@ -191,41 +196,48 @@ impl State {
         ));
         let Some(corruption) = self.integrity.corruption.take() else { return };
         self.integrity.repairs += 1;
-        if matches!(corruption, CorruptionReason::Differs(_)) {
-            self.integrity.repaired_until = Some(self.now + ALARM_GRACE);
+        if matches!(corruption, CorruptionReason::DigestMismatch(_)) {
+            // The alarm that this member proposed may be applied only after the repair.
+            self.integrity.clears_alarm_until = Some(self.now + ALARM_GRACE);
             self.integrity.next_at = self.now;
         }
         self.note(Note::Repaired);
     }
 
     /// Raises this member's CORRUPT alarm while its digest differs, and clears it after the repair.
-    pub(super) fn look_after_alarms(&mut self) {
+    pub(super) fn update_corrupt_alarm(&mut self) {
         if self.role.leader.is_none() || self.now < self.integrity.next_at {
             return;
         }
         let is_raised = self.replicated.alarms.has(self.config.member, AlarmType::Corrupt);
-        self.integrity.repaired_until =
-            self.integrity.repaired_until.filter(|until| self.now < *until);
+        self.integrity.clears_alarm_until =
+            self.integrity.clears_alarm_until.filter(|until| self.now < *until);
         let action = match &self.integrity.corruption {
-            Some(CorruptionReason::Differs(_)) => AlarmAction::Activate,
-            None if self.integrity.repaired_until.is_some() && is_raised => AlarmAction::Deactivate,
-            _ => return self.integrity.next_at = self.now + RETRY,
+            Some(CorruptionReason::DigestMismatch(_)) => AlarmAction::Activate,
+            None if self.integrity.clears_alarm_until.is_some() && is_raised => {
+                AlarmAction::Deactivate
+            }
+            _ => {
+                self.integrity.next_at = self.now + RETRY;
+                return;
+            }
         };
         self.integrity.next_at = self.now + RETRY;
         self.propose_alarm(action, self.config.member, AlarmType::Corrupt, Waiter::Upkeep);
     }
 
     /// Compares a member's digests with this leader's own.
-    pub(super) fn compare(&mut self, from: MemberId, report: &Report) {
+    pub(super) fn compare_digests(&mut self, from: MemberId, report: &Report) {
         // Zero means unknown: a member that was adopted from etcd has no comparable digest yet.
-        let says_something = |digest: &u64| *digest != 0;
-        for said in report.digests.iter().filter(|said| says_something(&said.digest)) {
-            let index = LogIndex(said.index);
-            let own = self.integrity.digest_history.at(index).filter(says_something);
-            // Until it has taken this leader's entries, it may have another history. It then stops,
-            // and would leave an alarm behind that no repair clears.
-            if own == Some(said.digest) || self.followers.in_sync.contains(&from) {
-                self.integrity.comparison.hear(from, (index, said.digest), own);
+        let is_known = |digest: &u64| *digest != 0;
+        for reported in report.digests.iter().filter(|reported| is_known(&reported.digest)) {
+            let index = LogIndex(reported.index);
+            let own = self.integrity.digest_history.at(index).filter(is_known);
+            // A mismatch counts only once the follower has accepted this leader's entries. Before,
+            // it may have another history. Such a member stops, and would leave a CORRUPT alarm
+            // behind that no repair clears.
+            if own == Some(reported.digest) || self.followers.in_sync.contains(&from) {
+                self.integrity.comparison.record(from, (index, reported.digest), own);
             }
         }
         if self.integrity.is_fenced() || report.digests.is_empty() {
@@ -233,21 +245,21 @@ impl State {
         }
         let voters: Vec<_> = self.replicated.members.voters().collect();
         match self.integrity.comparison.check(self.now, &voters) {
-            Verdict::Open => {}
-            Verdict::Wrong(members) => {
+            Verdict::Undecided => {}
+            Verdict::FollowersDiffer(members) => {
                 for (member, index) in members {
-                    self.correct(member, index);
+                    self.send_correction(member, index);
                 }
             }
-            Verdict::Self_(right) => {
+            Verdict::LeaderDiffers(healthy) => {
                 // Another successor may have this leader's wrong data, and would send it back.
                 let why = "this member's data is corrupt";
-                self.tell_replica(ToReplica::TransferLeader { to: Some(right), why });
+                self.tell_replica(ToReplica::TransferLeader { to: Some(healthy), why });
                 let index = self.replicated.progress.metadata.index;
-                self.fence(CorruptionReason::Differs(index));
+                self.fence(CorruptionReason::DigestMismatch(index));
             }
-            Verdict::Split if self.replicated.alarms.has(MemberId(0), AlarmType::Corrupt) => {}
-            Verdict::Split => {
+            Verdict::NoMajority if self.replicated.alarms.has(MemberId(0), AlarmType::Corrupt) => {}
+            Verdict::NoMajority => {
                 let raise = AlarmAction::Activate;
                 let nobody = MemberId(0);
                 self.propose_alarm(raise, nobody, AlarmType::Corrupt, Waiter::Decision);
@@ -255,7 +267,7 @@ impl State {
         }
     }
 
-    fn correct(&mut self, to: MemberId, index: LogIndex) {
+    fn send_correction(&mut self, to: MemberId, index: LogIndex) {
         let Some(digest) = self.integrity.digest_history.at(index) else { return };
         let correction = Correction { index: index.get(), digest };
         let message = PeerMessage { message: Some(Message::Correction(correction)) };
@@ -269,7 +281,7 @@ impl State {
         if self.role.leader == Some(from)
             && own.is_some_and(|own| own != 0 && own != correction.digest)
         {
-            self.fence(CorruptionReason::Differs(index));
+            self.fence(CorruptionReason::DigestMismatch(index));
         }
     }
 }
@@ -283,9 +295,9 @@ mod tests {
     fn new_term_forgets_differing_digests() {
         let voters = [1, 2].map(MemberId);
         let mut integrity = Integrity::load(&Rows::default(), DigestHistory::default()).unwrap();
-        integrity.comparison.hear(voters[1], (LogIndex(5), 7), Some(8));
-        assert_eq!(integrity.comparison.check(Time::ZERO, &voters), Verdict::Split);
+        integrity.comparison.record(voters[1], (LogIndex(5), 7), Some(8));
+        assert_eq!(integrity.comparison.check(Time::ZERO, &voters), Verdict::NoMajority);
         integrity.on_leader();
-        assert_eq!(integrity.comparison.check(Time::ZERO, &voters), Verdict::Open);
+        assert_eq!(integrity.comparison.check(Time::ZERO, &voters), Verdict::Undecided);
     }
 }

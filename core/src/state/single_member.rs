@@ -7,6 +7,8 @@
 //!            '───────────────────────────────────────────────────────────────────────'
 //! ```
 //!
+//! A *barrier* is Raft's ReadIndex, which the fast path saves for each read.
+//!
 //! Membership alone is not enough. This member may have voted for the last other one, which then
 //! acknowledged writes and was removed; those writes may still be missing here. This member alone
 //! answers the barrier, and from then on no other can be elected without its vote.
@@ -36,7 +38,7 @@ impl SingleMember {
         assert!(is_leaders, "a follower counts on a barrier that it reached as leader");
         let before = self.before;
         let newest = state.read_queue.newest();
-        let is_later = before < newest || before == newest && self.reached.is_none();
+        let is_later = before < newest || (before == newest && self.reached.is_none());
         assert!(is_later, "a barrier after {before} counts, but the newest is {newest}");
     }
 }

@@ -20,24 +20,24 @@ const REQUEST_TXN: u32 = 4;
 /// [`check_txn`](super::check_txn) does after decoding, and limits their sum over all levels.
 /// Returns that sum. An invalid message is checked up to its first error.
 pub fn check_encoded_txn(message: &[u8], ops_max: usize) -> Result<usize, Refusal> {
-    let mut count = Count { found: 0, max: ops_max.saturating_mul(TXN_LEVELS_OPS_MAX) };
-    count.check_level(&Level::Outermost(message), ops_max, TXN_DEPTH_MAX)?;
+    let mut count = OperationCounter { found: 0, max: ops_max.saturating_mul(TXN_LEVELS_OPS_MAX) };
+    count.check_level(&EncodedTxn::Outermost(message), ops_max, TXN_DEPTH_MAX)?;
     Ok(count.found)
 }
 
 /// Visits a field's number and its bytes.
-type VisitField<'a> = dyn FnMut(u32, &[u8]) -> Result<(), Refusal> + 'a;
+type FieldVisitor<'a> = dyn FnMut(u32, &[u8]) -> Result<(), Refusal> + 'a;
 
 /// Counts operations and comparisons of all levels.
-struct Count {
+struct OperationCounter {
     found: usize,
     max: usize,
 }
 
-impl Count {
+impl OperationCounter {
     fn check_level(
         &mut self,
-        level: &Level<'_>,
+        level: &EncodedTxn<'_>,
         ops_max: usize,
         depth_max: usize,
     ) -> Result<(), Refusal> {
@@ -61,21 +61,21 @@ impl Count {
                 return Ok(());
             }
             let depth_left = depth_max.checked_sub(1).ok_or(Refusal::TooManyOps)?;
-            self.check_level(&Level::Nested(op), ops_left, depth_left)
+            self.check_level(&EncodedTxn::Nested(op), ops_left, depth_left)
         })
     }
 }
 
 /// The message that contains a transaction's fields.
-enum Level<'a> {
+enum EncodedTxn<'a> {
     Outermost(&'a [u8]),
     /// An operation, which may contain the transaction in several parts: decoding merges them.
     Nested(&'a [u8]),
 }
 
-impl Level<'_> {
+impl EncodedTxn<'_> {
     /// Visits all length-delimited fields, until a visit fails.
-    fn visit(&self, visit: &mut VisitField<'_>) -> Result<(), Refusal> {
+    fn visit(&self, visit: &mut FieldVisitor<'_>) -> Result<(), Refusal> {
         match self {
             Self::Outermost(txn) => {
                 Fields(txn).try_for_each(|(number, field)| visit(number, field))

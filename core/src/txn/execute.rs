@@ -1,4 +1,7 @@
-//! Executes requests.
+//! Executes puts, deletions, ranges and transactions.
+//!
+//! A transaction takes three passes: its comparisons choose the *path*, which is one branch of each
+//! nested transaction; the operations on that path are checked; then they are executed.
 
 use alloc::vec::Vec;
 
@@ -27,7 +30,7 @@ type Path<'a> = core::slice::Iter<'a, bool>;
 struct Precheck<'a> {
     view: &'a KvView,
     leases: &'a dyn Leases,
-    keeps_parts: bool,
+    reuses_previous: bool,
     deletes: bool,
 }
 
@@ -67,9 +70,13 @@ pub fn apply_txn(
     leases: &dyn Leases,
     reads: &mut AnswerReads,
 ) -> Result<pb::TxnResponse, ReadError> {
+    // As in etcd, nested comparisons see the state before the transaction, not its own writes.
     let path = choose(writer.now(), request)?;
-    let mut precheck = Precheck { view: writer.now(), leases, keeps_parts: false, deletes: false };
+    let mut precheck =
+        Precheck { view: writer.now(), leases, reuses_previous: false, deletes: false };
     precheck.check(request, &mut path.iter())?;
+    // A savepoint shares the index, so each write then copies nodes. Most transactions cannot fail
+    // after their check, and need none.
     let savepoint = precheck.may_fail_halfway().then(|| writer.savepoint());
     let mut response = match execute(writer, request, &mut path.iter(), reads) {
         Ok(response) => response,
@@ -121,7 +128,9 @@ fn put(
     request: &pb::PutRequest,
     reads: &mut AnswerReads,
 ) -> Result<pb::PutResponse, ReadError> {
-    let previous = if keeps_parts(request) {
+    // With `ignore_value` or `ignore_lease` the previous value decides what is written, so every
+    // member reads it. For `prev_kv` alone, only the member whose client waits does.
+    let previous = if reuses_previous(request) {
         reads.skip();
         writer.now().get(&request.key)?
     } else if request.prev_kv {
@@ -132,20 +141,23 @@ fn put(
         None
     };
     let (value, lease) = match &previous {
-        None if keeps_parts(request) => return Err(Refusal::KeyNotFound.into()),
-        previous => parts(request, previous.as_ref()),
+        None if reuses_previous(request) => return Err(Refusal::KeyNotFound.into()),
+        previous => value_and_lease(request, previous.as_ref()),
     };
     writer.put(&request.key, &value, lease);
     let prev_kv = previous.filter(|_| request.prev_kv);
     Ok(pb::PutResponse { header: header(writer.now()), prev_kv })
 }
 
-fn keeps_parts(request: &pb::PutRequest) -> bool {
+fn reuses_previous(request: &pb::PutRequest) -> bool {
     request.ignore_value || request.ignore_lease
 }
 
 /// Returns the value and the lease to put.
-fn parts(request: &pb::PutRequest, previous: Option<&KeyValue>) -> (bytes::Bytes, LeaseId) {
+fn value_and_lease(
+    request: &pb::PutRequest,
+    previous: Option<&KeyValue>,
+) -> (bytes::Bytes, LeaseId) {
     let value = previous.filter(|_| request.ignore_value).map(|kv| &kv.value);
     let lease = previous.filter(|_| request.ignore_lease).map(|kv| kv.lease);
     (value.unwrap_or(&request.value).clone(), LeaseId(lease.unwrap_or(request.lease)))
@@ -186,8 +198,8 @@ impl Precheck<'_> {
     /// Checks a put in the order of a single put: its lease first, its key second.
     fn check_put(&mut self, request: &pb::PutRequest) -> Result<(), Refusal> {
         check_lease(request, self.leases)?;
-        if keeps_parts(request) {
-            self.keeps_parts = true;
+        if reuses_previous(request) {
+            self.reuses_previous = true;
             self.view.version_of(&request.key).ok_or(Refusal::KeyNotFound)?;
         }
         Ok(())
@@ -195,7 +207,7 @@ impl Precheck<'_> {
 
     /// Whether a put may still fail: a delete may remove the key whose value or lease it keeps.
     fn may_fail_halfway(&self) -> bool {
-        self.keeps_parts && self.deletes
+        self.reuses_previous && self.deletes
     }
 }
 

@@ -18,17 +18,23 @@ pub(super) fn check_overlaps(branch: &[pb::RequestOp]) -> Result<(), Refusal> {
 }
 
 /// Refuses a transaction that puts a key and deletes it by an open range. etcd's own check does not
-/// notice that such a range covers the key, and its members may end when they apply it.
+/// notice that such a range covers the key, and its members may panic when they apply it.
 pub(crate) fn check_open_deletes(txn: &pb::TxnRequest) -> Result<(), Refusal> {
     check_open_branch(&txn.success)?;
     check_open_branch(&txn.failure).map(|_| ())
 }
 
-/// What a branch may do: the first key from which it deletes all, and the last one that it puts.
-type OpenRange<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
+/// The extremes of what a branch may write.
+struct WriteBounds<'a> {
+    /// The lowest start of a deletion with an open end.
+    deleted_from: Option<&'a [u8]>,
+    /// The highest key that is put.
+    put_until: Option<&'a [u8]>,
+}
 
-fn check_open_branch(branch: &[pb::RequestOp]) -> Result<OpenRange<'_>, Refusal> {
-    let (mut deleted_from, mut put_until): OpenRange<'_> = (None, None);
+fn check_open_branch(branch: &[pb::RequestOp]) -> Result<WriteBounds<'_>, Refusal> {
+    let mut deleted_from = None;
+    let mut put_until = None;
     for op in branch {
         let (deleted, put) = match &op.request {
             Some(Request::RequestDeleteRange(delete)) if *delete.range_end == [0] => {
@@ -38,18 +44,19 @@ fn check_open_branch(branch: &[pb::RequestOp]) -> Result<OpenRange<'_>, Refusal>
             Some(Request::RequestTxn(nested)) => {
                 let success = check_open_branch(&nested.success)?;
                 let failure = check_open_branch(&nested.failure)?;
-                (least(success.0, failure.0), success.1.max(failure.1))
+                let deleted = least(success.deleted_from, failure.deleted_from);
+                (deleted, success.put_until.max(failure.put_until))
             }
             _ => (None, None),
         };
-        let meets = |from: Option<&[u8]>, until: Option<&[u8]>| from.is_some() && from <= until;
-        if meets(deleted, put_until) || meets(deleted_from, put) {
+        let overlaps = |from: Option<&[u8]>, until: Option<&[u8]>| from.is_some() && from <= until;
+        if overlaps(deleted, put_until) || overlaps(deleted_from, put) {
             return Err(Refusal::DuplicateKey);
         }
         deleted_from = least(deleted_from, deleted);
         put_until = put_until.max(put);
     }
-    Ok((deleted_from, put_until))
+    Ok(WriteBounds { deleted_from, put_until })
 }
 
 fn least<'a>(one: Option<&'a [u8]>, other: Option<&'a [u8]>) -> Option<&'a [u8]> {
@@ -58,7 +65,7 @@ fn least<'a>(one: Option<&'a [u8]>, other: Option<&'a [u8]>) -> Option<&'a [u8]>
 
 /// Keys put and deleted anywhere in a branch.
 #[derive(Default)]
-struct Touched<'a> {
+struct BranchWrites<'a> {
     puts: BTreeSet<&'a [u8]>,
     deletes: Deletes<'a>,
 }
@@ -72,29 +79,29 @@ struct Deletes<'a> {
 
 /// Collects a branch's keys in etcd's order: deletes of this level, nested transactions one by one,
 /// puts of this level. A nested put conflicts only with deletes collected before it.
-fn collect(branch: &[pb::RequestOp]) -> Result<Touched<'_>, Refusal> {
-    let mut touched = Touched::default();
+fn collect(branch: &[pb::RequestOp]) -> Result<BranchWrites<'_>, Refusal> {
+    let mut writes = BranchWrites::default();
     for op in branch {
         if let Some(Request::RequestDeleteRange(delete)) = &op.request {
-            touched.deletes.insert(&delete.key, &delete.range_end);
+            writes.deletes.insert(&delete.key, &delete.range_end);
         }
     }
     for op in branch {
         if let Some(Request::RequestTxn(nested)) = &op.request {
             let success = collect(&nested.success)?;
             let failure = collect(&nested.failure)?;
-            touched.take_in(success, failure)?;
+            writes.merge(success, failure)?;
         }
     }
     for op in branch {
         if let Some(Request::RequestPut(put)) = &op.request {
-            touched.put(&put.key)?;
+            writes.put(&put.key)?;
         }
     }
-    Ok(touched)
+    Ok(writes)
 }
 
-impl<'a> Touched<'a> {
+impl<'a> BranchWrites<'a> {
     fn put(&mut self, key: &'a [u8]) -> Result<(), Refusal> {
         if self.deletes.contains(key) || !self.puts.insert(key) {
             return Err(Refusal::DuplicateKey);
@@ -102,11 +109,11 @@ impl<'a> Touched<'a> {
         Ok(())
     }
 
-    fn take_in(&mut self, success: Self, failure: Self) -> Result<(), Refusal> {
+    fn merge(&mut self, success: Self, failure: Self) -> Result<(), Refusal> {
         let only_failure = failure.puts.iter().filter(|key| !success.puts.contains(*key));
         success.puts.iter().chain(only_failure).try_for_each(|key| self.put(key))?;
-        self.deletes.take_in(success.deletes);
-        self.deletes.take_in(failure.deletes);
+        self.deletes.merge(success.deletes);
+        self.deletes.merge(failure.deletes);
         Ok(())
     }
 }
@@ -119,6 +126,7 @@ impl<'a> Deletes<'a> {
         if end <= start {
             return;
         }
+        // Merges the range with those that it touches, so that a lookup needs only one of them.
         let mut start = start;
         let mut end = end;
         if let Some((before, its_end)) = self.spans.range(..=start).next_back()
@@ -137,7 +145,7 @@ impl<'a> Deletes<'a> {
         self.spans.insert(start, end);
     }
 
-    fn take_in(&mut self, other: Self) {
+    fn merge(&mut self, other: Self) {
         self.keys.extend(other.keys);
         other.spans.into_iter().for_each(|(start, end)| self.insert(start, end));
     }

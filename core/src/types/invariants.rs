@@ -1,8 +1,8 @@
 //! The two kinds of invariants, and the cost of checking them.
 //!
 //! A structure that keeps two things in step has a method `check_invariants`, which panics if they
-//! disagree. The simulator and tests call those of each machine after every drain. A server calls
-//! none, so its program does not contain them.
+//! disagree. The simulator and tests call those of each state machine after every drain. A server
+//! calls none, so its program does not contain them.
 //!
 //! A method `check_batch` runs in every build, before a batch for the log or the store is emitted.
 //! It visits only that batch, and its fault halts the member. No input and no stored data may be
@@ -43,7 +43,7 @@ pub(crate) fn is_affordable(items: usize, now: Time) -> bool {
     items <= ITEMS_PER_STEP || sample_below(items, mix(now.0)) < ITEMS_PER_STEP
 }
 
-/// The present, and the instant at which a machine has asked to be woken.
+/// The present, and the instant at which a state machine has asked to be woken.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timer {
     pub(crate) now: Time,
@@ -55,14 +55,14 @@ impl Timer {
         Self { now, wake: wake.map_or(Time::FAR, |wake| wake.at) }
     }
 
-    /// Panics unless the machine is woken when a task is due.
+    /// Panics unless the state machine is woken when a task is due.
     #[track_caller]
     pub(crate) fn check_covers(self, task: &str, due: Time) {
         let wake = self.wake;
         assert!(wake <= due.max(self.now), "{task} is due at {due}, but the timer at {wake}");
     }
 
-    /// Panics unless a task is due within `span`, and the machine is woken for it.
+    /// Panics unless a task is due within `span`, and the state machine is woken for it.
     #[track_caller]
     pub(crate) fn check_deadline(self, task: &str, due: Time, span: Duration) {
         let now = self.now;

@@ -7,13 +7,14 @@ use crate::time::{Time, Wake};
 /// *Contract.* Feed any bounded number of inputs, then drain the outputs, then execute them.
 /// Executing them in the order given is always correct: an output that must wait for durable data
 /// is emitted only afterwards. Different kinds may run in parallel; within a kind the order is
-/// kept. Time never runs backwards; a machine treats an earlier `now` as the latest it has seen.
+/// kept. Time never runs backwards; a state machine treats an earlier `now` as the latest it has
+/// seen.
 ///
 /// The inputs of one source keep their order; those of different sources may overtake each other.
 /// `handle_timeout` may come before, between or after the inputs of a drain, and the time may
-/// advance between them. The module of a machine names the exceptions to these rules.
+/// advance between them. The module of a state machine names the exceptions to these rules.
 pub trait Machine {
-    /// An event for the machine.
+    /// An event for the state machine.
     type Input;
     /// An action for the shell.
     type Output;
@@ -29,7 +30,8 @@ pub trait Machine {
     #[must_use]
     fn poll_output(&mut self) -> Option<Self::Output>;
 
-    /// Returns the next instant at which the machine must be woken, and the timer that needs it.
+    /// Returns the next instant at which the state machine must be woken, and the timer that needs
+    /// it.
     #[must_use]
     fn poll_timeout(&self) -> Option<Wake>;
 }

@@ -46,7 +46,8 @@ impl fmt::Display for Time {
     }
 }
 
-/// When a machine must be woken, and by which of its timers, so that each wake-up can be explained.
+/// When a state machine must be woken, and by which of its timers, so that each wake-up can be
+/// explained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Wake {
     /// The instant.

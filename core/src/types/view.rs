@@ -1,6 +1,6 @@
 //! An immutable view of a member's state after some applied entry, for reads.
 //!
-//! Cloning is O(1). Reads run against it on any thread, outside the machines' loops.
+//! Cloning is O(1). Reads run against it on any thread, outside the state machines' loops.
 
 #[doc(hidden)]
 #[allow(deprecated)]

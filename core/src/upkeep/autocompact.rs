@@ -24,7 +24,7 @@ const REVISION_MODE_SECONDS: usize = 300;
 /// Samples of the revision per interval of the periodic mode.
 const SAMPLES_PER_INTERVAL: u32 = 10;
 /// Shortest time between two checks.
-const PACE_MIN: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Longest time between two compactions in periodic mode.
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 /// Time after which a requested compaction counts as failed. A slow log must not get one more at
@@ -42,8 +42,8 @@ pub(crate) struct AutoCompactor {
     /// Revisions at past checks, the oldest first.
     samples: VecDeque<Revision>,
     /// When history was last compacted, or sampling began.
-    cut_at: Time,
-    has_cut: bool,
+    compacted_at: Time,
+    has_compacted: bool,
     /// The requested compaction, and when, until it is seen to have happened.
     asked: Option<(Time, Revision)>,
 }
@@ -56,20 +56,20 @@ impl AutoCompactor {
             tight_limits: config.tight_limits,
             next_at: Time::FAR,
             samples: VecDeque::from([revision]),
-            cut_at: now,
-            has_cut: false,
+            compacted_at: now,
+            has_compacted: false,
             asked: None,
         };
-        this.next_at = now + this.pace();
+        this.next_at = now + this.check_interval();
         this
     }
 
     /// Returns the time between two checks.
-    fn pace(&self) -> Duration {
+    fn check_interval(&self) -> Duration {
         match self.mode {
             AutoCompaction::Off => Duration::MAX,
             AutoCompaction::Periodic(age) => {
-                (age.min(INTERVAL_MAX) / SAMPLES_PER_INTERVAL).max(PACE_MIN)
+                (age.min(INTERVAL_MAX) / SAMPLES_PER_INTERVAL).max(CHECK_INTERVAL_MIN)
             }
             AutoCompaction::Revisions(_) => {
                 let seconds =
@@ -80,32 +80,34 @@ impl AutoCompactor {
     }
 
     /// Returns the revision to compact to now, if a check is due and there is something to compact.
-    /// Members that may not ask sample all the same.
+    /// A member that may not propose it still takes its sample.
     pub(crate) fn poll(
         &mut self,
         now: Time,
         revision: Revision,
         compacted: Revision,
-        may_ask: bool,
+        may_propose: bool,
     ) -> Option<Revision> {
         if now < self.next_at {
             return None;
         }
-        self.next_at = now + self.pace();
+        self.next_at = now + self.check_interval();
         let target = match self.mode {
             AutoCompaction::Off => None,
             AutoCompaction::Revisions(keep) => Some(Revision(revision.get() - keep)),
-            AutoCompaction::Periodic(age) => self.look(now, revision, compacted, age),
+            AutoCompaction::Periodic(age) => self.sample(now, revision, compacted, age),
         };
         if self.asked.is_some_and(|(at, _)| now.since(at) < TIMEOUT) {
             return None;
         }
-        let target = target.filter(|target| *target > compacted && target.get() > 0 && may_ask)?;
+        let target =
+            target.filter(|target| *target > compacted && target.get() > 0 && may_propose)?;
         self.asked = Some((now, target));
         Some(target)
     }
 
-    fn look(
+    /// Takes a sample. Returns the revision that has reached `age`, if a compaction is due.
+    fn sample(
         &mut self,
         now: Time,
         revision: Revision,
@@ -113,12 +115,15 @@ impl AutoCompactor {
         age: Duration,
     ) -> Option<Revision> {
         if let Some((at, _)) = self.asked.take_if(|(_, target)| compacted >= *target) {
-            self.cut_at = at;
-            self.has_cut = true;
+            self.compacted_at = at;
+            self.has_compacted = true;
         }
-        let interval = if self.has_cut { age.min(INTERVAL_MAX) } else { age };
-        let oldest = self.samples.front().copied().filter(|_| now.since(self.cut_at) >= interval);
-        let kept = (age.as_nanos() / self.pace().as_nanos() + 1).min(SAMPLES_MAX);
+        // The first compaction waits until the oldest sample has the full age. From then on the
+        // oldest one always has it.
+        let interval = if self.has_compacted { age.min(INTERVAL_MAX) } else { age };
+        let oldest =
+            self.samples.front().copied().filter(|_| now.since(self.compacted_at) >= interval);
+        let kept = (age.as_nanos() / self.check_interval().as_nanos() + 1).min(SAMPLES_MAX);
         self.samples.push_back(revision);
         while self.samples.len() as u128 > kept {
             self.samples.pop_front();
@@ -135,10 +140,10 @@ impl AutoCompactor {
         if self.mode == AutoCompaction::Off {
             return assert_eq!(self.asked, None, "automatic compaction is off, but has asked");
         }
-        timer.check_deadline("automatic compaction", self.next_at, self.pace());
+        timer.check_deadline("automatic compaction", self.next_at, self.check_interval());
         let samples = self.samples.len() as u32;
         let age = if let AutoCompaction::Periodic(age) = self.mode { age } else { Duration::ZERO };
-        let is_needed = samples > 0 && self.pace() * (samples - 1) <= age;
+        let is_needed = samples > 0 && self.check_interval() * (samples - 1) <= age;
         assert!(is_needed, "automatic compaction keeps {samples} samples for the age {age:?}");
         if let (AutoCompaction::Periodic(_), Some((_, target))) = (self.mode, self.asked) {
             let oldest = self.samples[0];
@@ -218,9 +223,9 @@ mod tests {
     fn pending_compaction_is_not_requested_again() {
         let second = AutoCompaction::Periodic(Duration::from_secs(1));
         let mut compactor = in_mode(second);
-        let asks = |look: &u32| {
-            let now = Time::ZERO + PACE_MIN * *look;
-            let revision = Revision((*look).into());
+        let asks = |sample: &u32| {
+            let now = Time::ZERO + CHECK_INTERVAL_MIN * *sample;
+            let revision = Revision((*sample).into());
             compactor.poll(now, revision, NEVER, true).is_some()
         };
         assert_eq!((1..=120).filter(asks).collect::<Vec<_>>(), [10, 60, 110]);
@@ -229,9 +234,9 @@ mod tests {
     #[test]
     fn follower_samples_revisions_and_compacts_once_it_leads() {
         let mut compactor = periodic(60);
-        for look in 1..=12 {
-            let now = at(6 * look);
-            let revision = Revision(10 * look as i64);
+        for sample in 1..=12 {
+            let now = at(6 * sample);
+            let revision = Revision(10 * sample as i64);
             assert_eq!(compactor.poll(now, revision, NEVER, false), None);
         }
         assert_eq!(compactor.poll(at(78), Revision(200), NEVER, true), Some(Revision(20)));

@@ -50,25 +50,26 @@ pub(crate) struct DigestHistory {
 
 impl DigestHistory {
     /// Starts a history with this digest.
-    pub(crate) fn from(reading: DigestAt) -> Self {
+    pub(crate) fn from(digest_at: DigestAt) -> Self {
         let mut this = Self::default();
-        this.note(reading);
+        this.note(digest_at);
         this
     }
 
     /// Adds the digest after the next applied entry.
-    pub(crate) fn note(&mut self, reading: DigestAt) {
-        keep(&mut self.recent, reading, RECENT_MAX);
-        if reading.0.get().is_multiple_of(SAMPLE_EVERY) {
-            keep(&mut self.samples, reading, SAMPLES_MAX);
+    pub(crate) fn note(&mut self, digest_at: DigestAt) {
+        push_bounded(&mut self.recent, digest_at, RECENT_MAX);
+        let (index, _) = digest_at;
+        if index.get().is_multiple_of(SAMPLE_EVERY) {
+            push_bounded(&mut self.samples, digest_at, SAMPLES_MAX);
         }
     }
 
     /// Returns the digest after that entry, if it is still kept.
     pub(crate) fn at(&self, index: LogIndex) -> Option<u64> {
-        let find = |readings: &VecDeque<DigestAt>| {
-            let at = readings.binary_search_by_key(&index, |reading| reading.0).ok()?;
-            readings.get(at).map(|reading| reading.1)
+        let find = |digests: &VecDeque<DigestAt>| {
+            let at = digests.binary_search_by_key(&index, |(index, _)| *index).ok()?;
+            digests.get(at).map(|(_, digest)| *digest)
         };
         find(&self.recent).or_else(|| find(&self.samples))
     }
@@ -92,17 +93,17 @@ impl DigestHistory {
         assert!(is_whole, "{} digests are kept of the entries {first} to {last}", recent.len());
         assert!(samples.len() <= SAMPLES_MAX, "{} samples of digests are kept", samples.len());
         let due = last - last % SAMPLE_EVERY;
-        let sampled = samples.back().map(|it| it.0.get());
+        let sampled = samples.back().map(|(index, _)| index.get());
         let is_sampled = sampled.map_or(due < first, |index| index == due);
         assert!(is_sampled, "the newest sample of digests is of entry {sampled:?}, not {due}");
     }
 }
 
-fn keep(readings: &mut VecDeque<DigestAt>, reading: DigestAt, most: usize) {
-    if readings.len() == most {
-        readings.pop_front();
+fn push_bounded(digests: &mut VecDeque<DigestAt>, digest_at: DigestAt, len_max: usize) {
+    if digests.len() == len_max {
+        digests.pop_front();
     }
-    readings.push_back(reading);
+    digests.push_back(digest_at);
 }
 
 /// A leader's knowledge of another member.
@@ -110,9 +111,15 @@ fn keep(readings: &mut VecDeque<DigestAt>, reading: DigestAt, most: usize) {
 struct PeerDigests {
     /// The last entry after which it is known to agree with this leader.
     agrees_at: Option<LogIndex>,
-    /// The first and the newest entry after which it is known to differ.
-    differs_at: Option<(LogIndex, LogIndex)>,
+    mismatch: Option<Mismatch>,
     digests: VecDeque<DigestAt>,
+}
+
+/// The first and the newest entry after which a member's digest is known to differ.
+#[derive(Clone, Copy, Debug)]
+struct Mismatch {
+    first: LogIndex,
+    newest: LogIndex,
 }
 
 /// The other members' digests, as compared by a leader.
@@ -127,35 +134,36 @@ pub(crate) struct Comparison {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// No member is known to differ, or it is not clear yet which one is wrong.
-    Open,
+    Undecided,
     /// These members are wrong, each after the entry given.
-    Wrong(Vec<(MemberId, LogIndex)>),
+    FollowersDiffer(Vec<(MemberId, LogIndex)>),
     /// The leader itself is wrong, and this member of the majority is right.
-    Self_(MemberId),
+    LeaderDiffers(MemberId),
     /// There is no majority.
-    Split,
+    NoMajority,
 }
 
 impl Comparison {
     /// Notes a member's digest; `own` is this leader's after the same entry, if it is still kept.
-    pub(crate) fn hear(&mut self, from: MemberId, reading: DigestAt, own: Option<u64>) {
-        let (index, digest) = reading;
-        let standing = self.members.entry(from).or_default();
-        if !standing.digests.contains(&reading) {
-            keep(&mut standing.digests, reading, DIGESTS_MAX);
+    pub(crate) fn record(&mut self, from: MemberId, digest_at: DigestAt, own: Option<u64>) {
+        let (index, digest) = digest_at;
+        let peer = self.members.entry(from).or_default();
+        if !peer.digests.contains(&digest_at) {
+            push_bounded(&mut peer.digests, digest_at, DIGESTS_MAX);
         }
         match own {
             None => {}
             Some(own) if own == digest => {
-                standing.agrees_at = standing.agrees_at.max(Some(index));
+                peer.agrees_at = peer.agrees_at.max(Some(index));
                 // It differed once and agrees now: its state was replaced.
-                if standing.differs_at.is_some_and(|(_, newest)| newest < index) {
-                    standing.differs_at = None;
+                if peer.mismatch.is_some_and(|mismatch| mismatch.newest < index) {
+                    peer.mismatch = None;
                 }
             }
             Some(_) => {
-                let (first, newest) = standing.differs_at.unwrap_or((index, index));
-                standing.differs_at = Some((first.min(index), newest.max(index)));
+                let known = peer.mismatch.get_or_insert(Mismatch { first: index, newest: index });
+                known.first = known.first.min(index);
+                known.newest = known.newest.max(index);
             }
         }
     }
@@ -167,42 +175,46 @@ impl Comparison {
 
     /// Finds out which members are wrong. `voters` are all voters, this leader among them.
     pub(crate) fn check(&mut self, now: Time, voters: &[MemberId]) -> Verdict {
-        let differing = self.members.iter().filter_map(|(id, it)| Some((*id, it.differs_at?)));
+        let differing = self.members.iter().filter_map(|(id, it)| Some((*id, it.mismatch?)));
         let differing: Vec<_> = differing.collect();
-        let Some(first) = differing.iter().map(|(_, (first, _))| *first).max() else {
+        let Some(first) = differing.iter().map(|(_, mismatch)| mismatch.first).max() else {
             self.since = None;
-            return Verdict::Open;
+            return Verdict::Undecided;
         };
         let since = *self.since.get_or_insert(now);
         let quorum = voters.len() / 2 + 1;
+        // Agreement before the mismatch proves nothing: this leader may have gone wrong since.
         let agrees = |id: &&MemberId| match self.members.get(id) {
-            Some(it) => it.differs_at.is_none() && it.agrees_at >= Some(first),
+            Some(it) => it.mismatch.is_none() && it.agrees_at >= Some(first),
             None => false,
         };
-        let allies = 1 + voters.iter().filter(agrees).count();
-        if allies >= quorum {
-            let wrong = differing.into_iter().map(|(id, (_, newest))| (id, newest));
-            return Verdict::Wrong(wrong.collect());
+        let agreeing = 1 + voters.iter().filter(agrees).count();
+        if agreeing >= quorum {
+            let wrong = differing.into_iter().map(|(id, mismatch)| (id, mismatch.newest));
+            return Verdict::FollowersDiffer(wrong.collect());
         }
         if let Some(right) = self.find_other_majority(voters, quorum) {
-            return Verdict::Self_(right);
+            return Verdict::LeaderDiffers(right);
         }
-        let is_hopeless = allies + differing.len() >= voters.len() && voters.len() == 2;
+        // Of two voters that differ, neither can ever have a majority, so waiting is useless.
+        let is_hopeless = agreeing + differing.len() >= voters.len() && voters.len() == 2;
         if is_hopeless || now.since(since) >= SPLIT_TIMEOUT {
-            Verdict::Split
+            Verdict::NoMajority
         } else {
-            Verdict::Open
+            Verdict::Undecided
         }
     }
 
     /// Returns a member of a majority that agrees after some entry, where the leader differs.
     fn find_other_majority(&self, voters: &[MemberId], quorum: usize) -> Option<MemberId> {
-        let heard = voters.iter().filter_map(|id| Some((*id, self.members.get(id)?)));
-        let others: Vec<_> = heard.filter(|(_, it)| it.differs_at.is_some()).collect();
-        let share = |word| others.iter().filter(|(_, it)| it.digests.contains(word)).count();
+        let reporting = voters.iter().filter_map(|id| Some((*id, self.members.get(id)?)));
+        let others: Vec<_> = reporting.filter(|(_, it)| it.mismatch.is_some()).collect();
+        let count_holders =
+            |digest_at| others.iter().filter(|(_, it)| it.digests.contains(digest_at)).count();
         others.iter().find_map(|(id, it)| {
-            let (first, _) = it.differs_at?;
-            it.digests.iter().any(|word| word.0 >= first && share(word) >= quorum).then_some(*id)
+            let first = it.mismatch?.first;
+            let mut since_mismatch = it.digests.iter().filter(|(index, _)| *index >= first);
+            since_mismatch.any(|digest_at| count_holders(digest_at) >= quorum).then_some(*id)
         })
     }
 
@@ -212,7 +224,7 @@ impl Comparison {
             assert!(may_report(*id), "digests are kept of {id}, which is no follower");
             let is_sound = (1..=DIGESTS_MAX).contains(&peer.digests.len())
                 && peer.digests.iter().rev().nth(1) != peer.digests.back()
-                && peer.differs_at.is_none_or(|(first, newest)| first <= newest);
+                && peer.mismatch.is_none_or(|Mismatch { first, newest }| first <= newest);
             assert!(is_sound, "the digests of {id} are inconsistent: {peer:?}");
         }
     }
@@ -231,7 +243,7 @@ mod tests {
         let mut comparison = Comparison::default();
         comparison.check(Time::ZERO, voters);
         for (from, index, digest) in digests {
-            comparison.hear(*from, (LogIndex(*index), *digest), Some(*index));
+            comparison.record(*from, (LogIndex(*index), *digest), Some(*index));
             comparison.check(Time::ZERO, voters);
         }
         comparison.check(Time::ZERO + Duration::from_secs(seconds), voters)
@@ -253,24 +265,24 @@ mod tests {
             let expected = is_known.then_some(index * 3);
             assert_eq!(digest_history.at(LogIndex(index)), expected, "{index}");
         }
-        let newest: Vec<_> = digest_history.newest().map(|reading| reading.0.get()).collect();
+        let newest: Vec<_> = digest_history.newest().map(|digest_at| digest_at.0.get()).collect();
         assert_eq!(newest, [65_536, 98_304, 99_328, 99_840, 99_968, 100_000]);
     }
 
     #[test]
     fn diverged_member_is_corrected_once_all_three_have_reported() {
         let all = [A, B, C];
-        assert_eq!(check(&all, &[(B, 5, 5), (C, 5, 5)], 60), Verdict::Open);
-        assert_eq!(check(&all, &[(B, 4, 4), (C, 5, 9)], 1), Verdict::Open);
-        let wrong = Verdict::Wrong(Vec::from([(C, LogIndex(7))]));
+        assert_eq!(check(&all, &[(B, 5, 5), (C, 5, 5)], 60), Verdict::Undecided);
+        assert_eq!(check(&all, &[(B, 4, 4), (C, 5, 9)], 1), Verdict::Undecided);
+        let wrong = Verdict::FollowersDiffer(Vec::from([(C, LogIndex(7))]));
         assert_eq!(check(&all, &[(C, 5, 9), (B, 6, 6), (C, 7, 9)], 1), wrong);
     }
 
     #[test]
     fn leader_detects_its_own_divergence() {
         let all = [A, B, C];
-        assert_eq!(check(&all, &[(B, 5, 9), (C, 6, 8)], 1), Verdict::Open);
-        assert_eq!(check(&all, &[(B, 5, 9), (C, 6, 8), (B, 6, 8)], 1), Verdict::Self_(B));
+        assert_eq!(check(&all, &[(B, 5, 9), (C, 6, 8)], 1), Verdict::Undecided);
+        assert_eq!(check(&all, &[(B, 5, 9), (C, 6, 8), (B, 6, 8)], 1), Verdict::LeaderDiffers(B));
     }
 
     #[test]
@@ -284,26 +296,26 @@ mod tests {
                 for index in indexes.by_ref().take(per_second / 2) {
                     sound.note((LogIndex(index), index));
                 }
-                sound.newest().for_each(|reading| comparison.hear(from, reading, Some(0)));
+                sound.newest().for_each(|digest_at| comparison.record(from, digest_at, Some(0)));
                 comparison.check(Time::ZERO + Duration::from_millis(500 * turn), &[A, B, C])
             });
-            let verdict = verdicts.find(|it| *it != Verdict::Open);
-            assert_eq!(verdict, Some(Verdict::Self_(B)), "{per_second}");
+            let verdict = verdicts.find(|it| *it != Verdict::Undecided);
+            assert_eq!(verdict, Some(Verdict::LeaderDiffers(B)), "{per_second}");
         }
     }
 
     #[test]
     fn no_member_is_corrected_without_a_majority() {
-        assert_eq!(check(&[A, B], &[(B, 5, 9)], 0), Verdict::Split);
+        assert_eq!(check(&[A, B], &[(B, 5, 9)], 0), Verdict::NoMajority);
         let all = [A, B, C];
-        assert_eq!(check(&all, &[(B, 5, 9)], 9), Verdict::Open);
-        assert_eq!(check(&all, &[(B, 5, 9)], 10), Verdict::Split);
-        assert_eq!(check(&all, &[(B, 5, 9), (C, 5, 8)], 10), Verdict::Split);
+        assert_eq!(check(&all, &[(B, 5, 9)], 9), Verdict::Undecided);
+        assert_eq!(check(&all, &[(B, 5, 9)], 10), Verdict::NoMajority);
+        assert_eq!(check(&all, &[(B, 5, 9), (C, 5, 8)], 10), Verdict::NoMajority);
     }
 
     #[test]
     fn learners_may_be_wrong_but_do_not_count() {
-        let wrong = Verdict::Wrong(Vec::from([(B, LogIndex(5))]));
+        let wrong = Verdict::FollowersDiffer(Vec::from([(B, LogIndex(5))]));
         assert_eq!(check(&[A], &[(B, 5, 9)], 0), wrong);
     }
 
@@ -311,6 +323,6 @@ mod tests {
     fn repaired_member_agrees_again() {
         let all = [A, B, C];
         let digests = [(B, 5, 5), (C, 5, 9), (C, 8, 8)];
-        assert_eq!(check(&all, &digests, 60), Verdict::Open);
+        assert_eq!(check(&all, &digests, 60), Verdict::Undecided);
     }
 }

@@ -17,7 +17,7 @@ const NAME_BYTES_MAX: usize = 64;
 impl Facts {
     /// The stored bytes below a prefix that has a limit on them; 0 for others.
     pub fn stored_bytes(&self, prefix: &[u8]) -> u64 {
-        self.prefix_sizes.iter().find(|size| size.0 == prefix).map_or(0, |size| size.1)
+        self.prefix_sizes.iter().find(|(sized, _)| *sized == prefix).map_or(0, |(_, bytes)| *bytes)
     }
 }
 

@@ -68,6 +68,18 @@ pub struct KeyAccess {
 }
 
 impl KeyAccess {
+    pub(super) const fn is_read(&self) -> bool {
+        matches!(self.access, Access::Read)
+    }
+
+    const fn is_put(&self) -> bool {
+        matches!(self.access, Access::Put)
+    }
+
+    pub(super) const fn is_delete(&self) -> bool {
+        matches!(self.access, Access::Delete)
+    }
+
     pub(super) fn read(key: &Bytes, range_end: &Bytes) -> Self {
         Self { key: key.clone(), range_end: range_end.clone(), ..Self::default() }
     }
@@ -110,7 +122,7 @@ impl KeyAccess {
     /// Whether it can contain a key with that prefix.
     pub fn overlaps(&self, prefix: &[u8]) -> bool {
         let ends_later = || *self.range_end == [0] || *self.range_end > *prefix;
-        self.key.starts_with(prefix) || *self.key < *prefix && ends_later()
+        self.key.starts_with(prefix) || (*self.key < *prefix && ends_later())
     }
 
     /// The prefix that all its keys have.
@@ -214,20 +226,22 @@ impl Demand {
         let auth_store = &facts.auth.auth_store;
         let who = AuthInfo { user: client.user.clone(), revision: auth_store.revision() };
         self.key_accesses.iter().all(|key_access| {
-            let may = |way| {
-                auth_store.check_keys(&who, &key_access.key, &key_access.range_end, way).is_ok()
+            let may = |operation| {
+                auth_store
+                    .check_keys(&who, &key_access.key, &key_access.range_end, operation)
+                    .is_ok()
             };
-            match key_access.access {
-                Access::Read => may(Use::Read),
-                _ => may(Use::Write) && (!key_access.returns_previous || may(Use::Read)),
+            if key_access.is_read() {
+                return may(Use::Read);
             }
+            may(Use::Write) && (!key_access.returns_previous || may(Use::Read))
         })
     }
 
     /// Whether it should be [sized](Self::size) before it is admitted.
     pub fn needs_sizes(&self, has_limits: bool) -> bool {
         self.key_accesses.iter().any(|key_access| key_access.keeps_value)
-            || has_limits && self.rewrite.is_some()
+            || (has_limits && self.rewrite.is_some())
     }
 
     /// Looks up the sizes of the records that its puts keep or rewrite.
@@ -242,7 +256,7 @@ impl Demand {
 
     /// Its puts below a prefix, without those that are known not to have run.
     pub(super) fn puts_below(&self, prefix: &[u8]) -> impl Iterator<Item = &KeyAccess> {
-        let puts = self.key_accesses.iter().filter(|it| it.access == Access::Put && !it.is_skipped);
+        let puts = self.key_accesses.iter().filter(|it| it.is_put() && !it.is_skipped);
         puts.filter(|it| it.key.starts_with(prefix))
     }
 

@@ -9,7 +9,7 @@ use quorate_proto::usage::{Limit, LimitStatus};
 
 use super::clean_up::CleanUp;
 use super::network::Network;
-use super::queue::{Queue, Turn};
+use super::queue::{Queue, QueuePosition};
 use super::rate::Rate;
 use super::{Client, Demand, Ending, KeyAccess, Kind, Refused, Ticket};
 use crate::ids::LeaseId;
@@ -37,7 +37,7 @@ pub(super) struct Meter {
     pub(super) watches: u64,
     /// Kept only if leases are bounded. Some may have ended.
     pub(super) leases: BTreeSet<LeaseId>,
-    pending: Pending,
+    pending: ReservedTotals,
     clean_up: CleanUp,
     /// Its counters.
     pub(super) status: LimitStatus,
@@ -45,7 +45,7 @@ pub(super) struct Meter {
 
 /// The sum of the shares of calls that are admitted, but not answered yet.
 #[derive(Debug, Default)]
-struct Pending {
+struct ReservedTotals {
     calls: u64,
     grants: u64,
     put_bytes: u64,
@@ -54,7 +54,7 @@ struct Pending {
 
 /// The part of one meter that is set aside for an admitted call.
 #[derive(Debug)]
-pub(super) struct Share {
+pub(super) struct Reservation {
     pub(super) meter: u64,
     put_bytes: u64,
     read_bytes: u64,
@@ -83,7 +83,7 @@ impl Meter {
             usual_bytes: 0,
             watches: 0,
             leases: BTreeSet::new(),
-            pending: Pending::default(),
+            pending: ReservedTotals::default(),
             clean_up: CleanUp::default(),
             status: LimitStatus::default(),
         }
@@ -180,7 +180,7 @@ impl Meter {
     }
 
     /// A call keeps its turn from one pause to the next.
-    fn turn_of(&self, ticket: &Ticket) -> Turn {
+    fn turn_of(&self, ticket: &Ticket) -> QueuePosition {
         ticket.turn_at(self.number).unwrap_or_else(|| self.queue.next_turn(ticket))
     }
 
@@ -223,8 +223,8 @@ impl Meter {
     }
 
     /// Sets aside the most that a call can use.
-    pub(super) fn take(&mut self, now: Time, facts: &Facts, demand: &Demand) -> Share {
-        let share = Share {
+    pub(super) fn take(&mut self, now: Time, facts: &Facts, demand: &Demand) -> Reservation {
+        let share = Reservation {
             meter: self.number,
             put_bytes: demand.put_bytes(self.limit.prefix()),
             read_bytes: 0,
@@ -241,7 +241,13 @@ impl Meter {
     }
 
     /// Counts a response, or a piece of it. A prefix pays only for its own part of a transaction.
-    pub(super) fn charge(&mut self, now: Time, share: &mut Share, demand: &Demand, bytes: u64) {
+    pub(super) fn charge(
+        &mut self,
+        now: Time,
+        share: &mut Reservation,
+        demand: &Demand,
+        bytes: u64,
+    ) {
         let bytes = match self.limit.prefix.as_ref().filter(|_| demand.nested.is_some()) {
             Some(prefix) => {
                 own_key_accesses(demand, prefix).map(|key_access| key_access.read_bytes).sum()
@@ -256,7 +262,7 @@ impl Meter {
     }
 
     /// Keeps what a call has used of its share, and gives the rest back.
-    pub(super) fn settle(&mut self, now: Time, share: Share, kind: Kind, ending: Ending<'_>) {
+    pub(super) fn settle(&mut self, now: Time, share: Reservation, kind: Kind, ending: Ending<'_>) {
         self.release(&share, kind);
         let (calls, put_bytes, leases) = match (&self.limit.prefix, ending) {
             (Some(_), Ending::Failed) => (0, 0, BTreeSet::new()),
@@ -284,7 +290,7 @@ impl Meter {
         }
     }
 
-    fn release(&mut self, share: &Share, kind: Kind) {
+    fn release(&mut self, share: &Reservation, kind: Kind) {
         self.pending.calls -= 1;
         self.pending.grants -= u64::from(kind == Kind::Grant);
         self.pending.put_bytes -= share.put_bytes;

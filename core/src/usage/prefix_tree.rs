@@ -28,13 +28,13 @@ pub(super) fn add<const N: usize>(sums: &mut Sums<N>, more: Sums<N>) {
 /// what it leaves of them.
 pub(super) struct PrefixTree<const N: usize, F> {
     last: Vec<u8>,
-    root: Open<N>,
+    root: OpenPrefix<N>,
     /// Prefixes of the last key, the shortest first.
-    open: Vec<Open<N>>,
+    open: Vec<OpenPrefix<N>>,
     close: F,
 }
 
-struct Open<const N: usize> {
+struct OpenPrefix<const N: usize> {
     length: usize,
     sums: Sums<N>,
     /// Those of the key that is this prefix.
@@ -46,7 +46,7 @@ impl<const N: usize, F: FnMut(&[u8], bool, &mut Sums<N>)> PrefixTree<N, F> {
     /// All keys must begin with `root`.
     pub(super) fn new(root: &[u8], close: F) -> Self {
         let last = root.to_vec();
-        let root = Open { length: root.len(), sums: [0; N], own: [0; N], is_leaf: false };
+        let root = OpenPrefix { length: root.len(), sums: [0; N], own: [0; N], is_leaf: false };
         Self { last, root, open: Vec::new(), close }
     }
 
@@ -56,7 +56,7 @@ impl<const N: usize, F: FnMut(&[u8], bool, &mut Sums<N>)> PrefixTree<N, F> {
         self.close_beyond(common);
         self.last.truncate(common);
         self.last.extend_from_slice(&key[common..]);
-        self.add_at(Open { length: key.len(), sums, own: sums, is_leaf: true });
+        self.add_at(OpenPrefix { length: key.len(), sums, own: sums, is_leaf: true });
     }
 
     /// Returns the sums of the root.
@@ -65,7 +65,7 @@ impl<const N: usize, F: FnMut(&[u8], bool, &mut Sums<N>)> PrefixTree<N, F> {
         self.root.sums
     }
 
-    fn add_at(&mut self, new: Open<N>) {
+    fn add_at(&mut self, new: OpenPrefix<N>) {
         let longest = self.open.last_mut().unwrap_or(&mut self.root);
         if longest.length < new.length {
             return self.open.push(new);
@@ -86,7 +86,7 @@ impl<const N: usize, F: FnMut(&[u8], bool, &mut Sums<N>)> PrefixTree<N, F> {
             for length in whole.into_iter().chain(named) {
                 (self.close)(&self.last[..length], node.is_leaf, &mut node.sums);
             }
-            self.add_at(Open { length: parent, own: [0; N], is_leaf: false, ..node });
+            self.add_at(OpenPrefix { length: parent, own: [0; N], is_leaf: false, ..node });
         }
     }
 }

@@ -7,13 +7,17 @@ use alloc::collections::{BTreeMap, VecDeque};
 
 use super::{Client, Ticket};
 
-/// The round of a call, and the number of its ticket.
-pub(super) type Turn = (u64, u64);
+/// The place of a call in a queue. Calls are ordered by round, and then by arrival.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct QueuePosition {
+    round: u64,
+    ticket_number: u64,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     /// In order.
-    turns: VecDeque<Turn>,
+    turns: VecDeque<QueuePosition>,
     /// The memory of the calls.
     pub(super) bytes: usize,
     /// The round of the last call that has waited and was admitted.
@@ -24,16 +28,18 @@ pub(super) struct Queue {
 
 impl Queue {
     /// The turn of a call that begins to wait now.
-    pub(super) fn next_turn(&self, ticket: &Ticket) -> Turn {
+    pub(super) fn next_turn(&self, ticket: &Ticket) -> QueuePosition {
         let last = self.last_rounds.get(&ticket.client).copied().unwrap_or(0);
-        (last.max(self.round) + 1, ticket.number)
+        // Not before the current round, or a client that was idle could overtake all others for as
+        // many rounds as it has missed.
+        QueuePosition { round: last.max(self.round) + 1, ticket_number: ticket.number }
     }
 
-    pub(super) fn count_before(&self, turn: Turn) -> usize {
+    pub(super) fn count_before(&self, turn: QueuePosition) -> usize {
         self.turns.partition_point(|waiting| *waiting < turn)
     }
 
-    pub(super) fn insert(&mut self, ticket: &Ticket, turn: Turn) {
+    pub(super) fn insert(&mut self, ticket: &Ticket, turn: QueuePosition) {
         self.turns.insert(self.count_before(turn), turn);
         self.bytes += ticket.bytes;
         // Clients whose calls have all given up would otherwise stay for ever.
@@ -41,17 +47,19 @@ impl Queue {
             self.last_rounds.clear();
         }
         let last = self.last_rounds.entry(ticket.client.clone()).or_default();
-        *last = turn.0.max(*last);
+        *last = turn.round.max(*last);
     }
 
-    pub(super) fn remove(&mut self, ticket: &Ticket, turn: Turn) {
+    pub(super) fn remove(&mut self, ticket: &Ticket, turn: QueuePosition) {
         let place = self.turns.binary_search(&turn);
         debug_assert!(place.is_ok(), "{ticket:?} is not in its queue");
-        place.ok().and_then(|place| self.turns.remove(place));
+        if let Ok(place) = place {
+            self.turns.remove(place);
+        }
         self.bytes -= ticket.bytes;
     }
 
-    pub(super) fn note_admitted(&mut self, (round, _): Turn) {
-        self.round = self.round.max(round);
+    pub(super) fn note_admitted(&mut self, turn: QueuePosition) {
+        self.round = self.round.max(turn.round);
     }
 }

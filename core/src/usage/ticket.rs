@@ -3,8 +3,8 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::meter::Share;
-use super::queue::Turn;
+use super::meter::Reservation;
+use super::queue::QueuePosition;
 use super::{Client, Demand, Kind};
 use crate::error::Refusal;
 use crate::ids::LeaseId;
@@ -35,9 +35,9 @@ pub struct Ticket {
     /// The meter in whose queue it waits.
     pub(super) waits_at: Option<u64>,
     /// Its turn at each meter for which it has waited.
-    pub(super) turns: Vec<(u64, Turn)>,
+    pub(super) turns: Vec<(u64, QueuePosition)>,
     /// The call's share of each meter, once the call is admitted.
-    pub(super) shares: Vec<Share>,
+    pub(super) shares: Vec<Reservation>,
 }
 
 impl Ticket {
@@ -71,7 +71,7 @@ impl Ticket {
         !self.turns.is_empty()
     }
 
-    pub(super) fn turn_at(&self, meter: u64) -> Option<Turn> {
+    pub(super) fn turn_at(&self, meter: u64) -> Option<QueuePosition> {
         self.turns.iter().find(|(at, _)| *at == meter).map(|(_, turn)| *turn)
     }
 }

@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::response_op::Response as Answer;
 
 use super::KeyAccesses;
 use super::clean_up::Rewrite;
-use super::{Access, Demand, KeyAccess, Kind};
+use super::{Demand, KeyAccess, Kind};
 
 /// The place of a comparison, an operation or a nested transaction.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,12 +54,10 @@ impl Demand {
         let mut key_accesses = Vec::new();
         let mut nested = Vec::new();
         collect(txn, None, &mut key_accesses, &mut nested);
-        let deletes = |key_access: &KeyAccess| key_access.access == Access::Delete;
-        let reads_one = |key_access: &KeyAccess| {
-            key_access.access == Access::Read && key_access.range_end.is_empty()
-        };
-        let is_deletion = key_accesses.iter().any(deletes)
-            && key_accesses.iter().all(|it| deletes(it) || reads_one(it));
+        let reads_one =
+            |key_access: &KeyAccess| key_access.is_read() && key_access.range_end.is_empty();
+        let is_deletion = key_accesses.iter().any(KeyAccess::is_delete)
+            && key_accesses.iter().all(|it| it.is_delete() || reads_one(it));
         let kind = if is_deletion { Kind::Exempt } else { Kind::Call };
         Self {
             kind,

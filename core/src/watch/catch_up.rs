@@ -1,4 +1,8 @@
 //! Catches up watchers that are behind, a bounded slice at a time, in turns.
+//!
+//! A watcher is *behind* (etcd: unsynced) if it must read events from the history. A *slice* is the
+//! run of revisions that it gets in one turn. A stream's *credit* is the number of frames that the
+//! shell is ready to send.
 
 use alloc::collections::BTreeMap;
 
@@ -118,6 +122,8 @@ impl Hub {
         let stream = watcher.stream;
         watcher.next = slice.reached;
         watcher.scans_left = slice.scans_left;
+        // `reached` is the next revision to read. The watcher has all up to the hub's, so it joins
+        // the synced ones without a gap.
         if slice.reached > self.revision {
             watcher.sync_state = SyncState::Synced;
             self.synced.insert(&watcher.keys, slot);

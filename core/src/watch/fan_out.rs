@@ -1,4 +1,6 @@
-//! Sends new changes to synced watchers.
+//! Sends new changes to synced watchers: those that have got all earlier revisions.
+//!
+//! A watcher that cannot take a revision *falls behind*, and later reads it from the history.
 
 use alloc::vec::Vec;
 
@@ -12,12 +14,13 @@ use crate::history::{Changes, History, ReadError};
 use crate::ids::Revision;
 
 /// Previous values of one revision's keys, each read once however many watchers want it.
-struct Previous<'a> {
+struct PreviousValues<'a> {
     history: &'a dyn History,
+    /// By the number of the event: `None` if not read yet, `Some(None)` if there is no such value.
     read: Vec<Option<Option<KeyValue>>>,
 }
 
-impl Previous<'_> {
+impl PreviousValues<'_> {
     fn get(&mut self, n: usize, event: &Event) -> Result<Option<KeyValue>, StorageFault> {
         self.read.resize(self.read.len().max(n + 1), None);
         if self.read[n].is_none() {
@@ -60,12 +63,13 @@ impl Hub {
             return Ok(());
         }
         self.recent.push(changes);
-        let mut previous = Previous { history, read: Vec::new() };
+        let mut previous = PreviousValues { history, read: Vec::new() };
         let mut result = Ok(());
-        for concerned in self.concerned(changes).chunk_by(|a, b| a.0 == b.0) {
-            if let Err(fault) = self.tell(concerned, changes, &mut previous) {
+        for matching in self.matching_events(changes).chunk_by(|(a, _), (b, _)| a == b) {
+            if let Err(fault) = self.send_events(matching, changes, &mut previous) {
                 // The watcher gets this revision when the store is repaired.
-                self.fall_behind(concerned[0].0, changes.revision);
+                let (failed, _) = matching[0];
+                self.fall_behind(failed, changes.revision);
                 result = Err(fault);
             }
         }
@@ -97,7 +101,7 @@ impl Hub {
     }
 
     /// Pairs of watchers and the events on their keys, by watcher, then in order of events.
-    fn concerned(&self, changes: &Changes) -> Vec<(Slot, usize)> {
+    fn matching_events(&self, changes: &Changes) -> Vec<(Slot, usize)> {
         let mut pairs = Vec::new();
         for (n, event) in changes.events.iter().enumerate() {
             if let Some(kv) = &event.kv {
@@ -108,24 +112,26 @@ impl Hub {
         pairs
     }
 
-    fn tell(
+    fn send_events(
         &mut self,
-        concerned: &[(Slot, usize)],
+        matching: &[(Slot, usize)],
         changes: &Changes,
-        previous: &mut Previous<'_>,
+        previous: &mut PreviousValues<'_>,
     ) -> Result<(), StorageFault> {
-        let Some(&(slot, _)) = concerned.first() else { return Ok(()) };
+        let Some(&(slot, _)) = matching.first() else { return Ok(()) };
         let Some(watcher) = self.watchers.get_mut(slot) else { return Ok(()) };
+        // A watch may start at a future revision.
         if watcher.next > changes.revision {
             return Ok(());
         }
         let options = watcher.options;
-        let numbers = concerned.iter().map(|&(_, n)| n);
+        let numbers = matching.iter().map(|&(_, n)| n);
         let numbers: Vec<usize> = numbers.filter(|&n| options.accept(&changes.events[n])).collect();
         if numbers.is_empty() {
             watcher.next = changes.revision.next();
             return Ok(());
         }
+        // To queue events for a slow client would take unbounded memory. The history has them.
         if !self.streams.get(&watcher.stream).is_some_and(|stream| stream.has_room()) {
             crate::probe!("watcher fell behind");
             self.fall_behind(slot, changes.revision);

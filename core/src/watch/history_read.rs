@@ -41,12 +41,12 @@ pub(super) struct Outcome {
     pub(super) cache: HistoryCache,
     /// The number of the plan's streams that have had their turn.
     pub(super) streams_served: usize,
-    pub(super) turns: Vec<Turn>,
+    pub(super) turns: Vec<WatcherRead>,
 }
 
 /// The slice of one watcher.
 #[derive(Clone, Debug)]
-pub(super) struct Turn {
+pub(super) struct WatcherRead {
     pub(super) stream: StreamId,
     pub(super) number: u64,
     pub(super) cursor: Cursor,
@@ -80,7 +80,12 @@ impl Plan {
             for (number, cursor) in watchers {
                 let read = reader.read(cursor);
                 read.iter().for_each(|slice| stream_cost.add(Cost::of(slice)));
-                turns.push(Turn { stream: *stream, number: *number, cursor: cursor.clone(), read });
+                turns.push(WatcherRead {
+                    stream: *stream,
+                    number: *number,
+                    cursor: cursor.clone(),
+                    read,
+                });
                 // The stream has room for one slice, but perhaps not for more.
                 if stream_cost.reaches(1, self.budget) {
                     break;

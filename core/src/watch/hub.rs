@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchRespons
 use super::history_cache::HistoryCache;
 use super::index::Index;
 use super::read_queue::ReadQueue;
-use super::recent::Recent;
+use super::recent::RecentChanges;
 use super::responses::{self, HeaderFields};
 use super::stream::{Message, Messages, Stream};
 use super::throttle::CatchUpThrottle;
@@ -72,7 +72,7 @@ pub struct Hub {
     pub(super) watchers: Slots,
     /// The synced watchers.
     pub(super) synced: Index,
-    pub(super) recent: Recent,
+    pub(super) recent: RecentChanges,
     pub(super) history_cache: HistoryCache,
     pub(super) throttle: CatchUpThrottle,
     pub(super) read_queue: ReadQueue,
@@ -101,7 +101,7 @@ impl Hub {
             streams: BTreeMap::new(),
             watchers: Slots::default(),
             synced: Index::default(),
-            recent: Recent::new(tight_limits),
+            recent: RecentChanges::new(tight_limits),
             history_cache: HistoryCache::new(tight_limits),
             throttle: CatchUpThrottle::new(tight_limits),
             read_queue: ReadQueue::default(),

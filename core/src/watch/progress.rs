@@ -1,4 +1,7 @@
 //! Progress notifications of single watches and of whole streams.
+//!
+//! A notification promises that the client has got every event up to its revision. A stream is
+//! *sent away* when this member cannot serve it, and its client is to resume at another one.
 
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -111,10 +114,14 @@ impl Hub {
             stream.progress_requested = false;
             return;
         }
+        // While a watcher is behind, the answer would overtake its events, and a client that
+        // resumes from it would miss them.
         if !stream.is_synced() || !stream.has_room() {
             return;
         }
         let watchers = stream.ids.values().filter_map(|&slot| self.watchers.get(slot));
+        // A client resumes from the revision of the answer. That must not be before the start of
+        // one of its watches.
         if let Some(start) = latest_start(watchers).filter(|start| *start > self.revision) {
             if let Some(before) = stream.progress_waits_for.replace(start) {
                 self.early_progress.remove(&(before, id));

@@ -5,6 +5,9 @@
 //!        ^--------------------------------------------------------the steps have sent them----'
 //! ```
 //!
+//! A *slice* is the run of revisions that a watcher which is behind gets in one turn. A *step* is
+//! one call of [`Hub::step`].
+//!
 //! Watchers stay in their stream's queue meanwhile. So they can end, or lose their permission, as
 //! at any other time, and their slices are then dropped.
 //!
@@ -17,7 +20,7 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::history_read::{HistoryRead, HistorySlices, Outcome, Plan, Turn};
+use super::history_read::{HistoryRead, HistorySlices, Outcome, Plan, WatcherRead};
 use super::hub::Hub;
 use super::slices::{Cursor, SliceError};
 use super::watcher::Slot;
@@ -31,14 +34,14 @@ const WATCHERS_MAX: usize = 256;
 /// The streams that wait for the store.
 #[derive(Debug, Default)]
 pub(super) struct ReadQueue {
-    /// Otherwise the hub reads the store in its steps.
+    /// Whether the shell runs the reads. If not, the hub reads the store itself, in its steps.
     is_enabled: bool,
     pub(super) streams: VecDeque<StreamId>,
     running: Option<HistoryRead>,
     /// Whether the running read is of a store that has been replaced, or cannot be trusted.
     is_outdated: bool,
     /// The slices of the last read. Steps send them, so that a call waits for one at most.
-    unsent: VecDeque<Turn>,
+    unsent: VecDeque<WatcherRead>,
     /// The number of streams that the last read has served.
     streams_served: usize,
 }
@@ -132,7 +135,7 @@ impl Hub {
         sent.map(|()| Some(records))
     }
 
-    fn send_turn(&mut self, turn: Turn, compacted: Revision) -> Result<(), StorageFault> {
+    fn send_turn(&mut self, turn: WatcherRead, compacted: Revision) -> Result<(), StorageFault> {
         match (self.take_watcher_of(&turn), turn.read) {
             (Some(slot), read) => self.end_turn(slot, read, compacted),
             // The store is damaged, whoever has wanted the slice.
@@ -142,7 +145,7 @@ impl Hub {
     }
 
     /// Takes a watcher out of its queue, unless its slice is of no use any more.
-    fn take_watcher_of(&mut self, turn: &Turn) -> Option<Slot> {
+    fn take_watcher_of(&mut self, turn: &WatcherRead) -> Option<Slot> {
         let stream = self.streams.get_mut(&turn.stream).filter(|stream| stream.has_room())?;
         let watcher = self.watchers.get(*stream.behind.get(&turn.number)?)?;
         if watcher.revoked.is_some() || Cursor::of(watcher) != turn.cursor {

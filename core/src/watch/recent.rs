@@ -14,14 +14,14 @@ use crate::tight_limits::{TightLimit, TightLimits};
 use crate::time::Time;
 
 /// Revisions without gaps, the newest last.
-pub(super) struct Recent {
+pub(super) struct RecentChanges {
     changes: VecDeque<Changes>,
     bytes: usize,
     revisions_max: usize,
 }
 
 /// Leaves out the content, which is large.
-impl core::fmt::Debug for Recent {
+impl core::fmt::Debug for RecentChanges {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.debug_struct("Recent").field("revisions", &self.changes.len()).finish_non_exhaustive()
     }
@@ -42,7 +42,7 @@ fn changes_bytes(changes: &Changes) -> usize {
     changes.events.iter().map(event_bytes).sum()
 }
 
-impl Recent {
+impl RecentChanges {
     pub(super) fn new(tight_limits: TightLimits) -> Self {
         let revisions_max = tight_limits.bound(TightLimit::RecentRevisions, RECENT_REVISIONS_MAX);
         Self { changes: VecDeque::new(), bytes: 0, revisions_max }

@@ -12,7 +12,7 @@ use super::stream::Message;
 use super::watcher::{Slot, SyncState};
 
 /// A user, and a pair `key`, `range_end`.
-type Question<'a> = (&'a Arc<str>, (&'a Bytes, &'a Bytes));
+type PermissionQuery<'a> = (&'a Arc<str>, (&'a Bytes, &'a Bytes));
 
 impl Hub {
     /// Checks all watches, and all requests to create one, after permissions changed. `check`
@@ -21,7 +21,7 @@ impl Hub {
         &mut self,
         check: impl Fn(&Arc<str>, (&Bytes, &Bytes)) -> Result<(), &'static str>,
     ) {
-        let ask = |(user, keys): Question<'_>| check(user, keys).err();
+        let ask = |(user, keys): PermissionQuery<'_>| check(user, keys).err();
         let mut synced: Vec<Slot> = Vec::new();
         for (slot, watcher) in self.watchers.iter_mut() {
             let (key, range_end) = watcher.keys.to_pair();
@@ -30,6 +30,8 @@ impl Hub {
                 synced.push(slot);
             }
         }
+        // A revoked watcher must get no further event. It is canceled in its turn to catch up, when
+        // its stream has room for that response.
         for slot in synced {
             self.fall_behind(slot, self.revision.next());
         }

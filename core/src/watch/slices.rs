@@ -13,7 +13,7 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::fan_out::read_previous;
 use super::history_cache::HistoryCache;
-use super::recent::Recent;
+use super::recent::RecentChanges;
 use super::throttle::StepBudget;
 use super::watcher::{WatchOptions, Watcher};
 use crate::error::StorageFault;
@@ -76,7 +76,7 @@ impl From<ReadError> for SliceError {
 pub(super) struct SliceReader<'a> {
     pub(super) history: &'a dyn History,
     /// Only the hub's own thread has them.
-    pub(super) recent: Option<&'a Recent>,
+    pub(super) recent: Option<&'a RecentChanges>,
     pub(super) cache: &'a mut HistoryCache,
     /// The last revision that may be read.
     pub(super) until: Revision,
@@ -141,6 +141,8 @@ impl SliceReader<'_> {
         for (number, event) in slice.events.iter_mut().enumerate() {
             let Some(kv) = &event.kv else { continue };
             let revision = Revision(kv.mod_revision);
+            // A slice never ends within a revision: a client resumes after the revision of its last
+            // event, and would miss the rest.
             if bytes >= PREVIOUS_BYTES_MAX && revision != last_revision {
                 slice.reached = revision;
                 slice.events.truncate(number);

@@ -235,7 +235,7 @@ impl Stream {
         assert_eq!(self.has_room(), has_room && !self.is_ended, "stream {id} misjudges its room");
         let has_queue = messages.waiting.capacity() > 0;
         assert!(!has_room || !has_queue, "stream {id} has room, but keeps a queue of messages");
-        assert!(!self.is_ended || self.ids.is_empty() && !has_queue, "ended stream {id} goes on");
+        assert!(!self.is_ended || (self.ids.is_empty() && !has_queue), "ended stream {id} goes on");
     }
 }
 

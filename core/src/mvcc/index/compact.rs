@@ -1,11 +1,11 @@
-//! Compaction of the index, in slices.
+//! Compaction of the index. A *sweep* is one bounded step of it, which the next one continues.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
 use super::Index;
-use super::history::{History, Retained};
+use super::history::{History, RetainedVersions};
 use super::tree::Node;
 use super::walk::Bounds;
 use crate::schema::{RevisionKey, RowKey};
@@ -20,7 +20,7 @@ pub struct Swept {
 }
 
 /// A key with versions to remove, and the first one to keep (`None`: all are removed).
-pub(in crate::mvcc) struct Cut {
+pub(in crate::mvcc) struct KeyCompaction {
     pub(in crate::mvcc) key: Vec<u8>,
     /// The number of rows that it removes.
     pub(in crate::mvcc) rows: usize,
@@ -28,11 +28,11 @@ pub(in crate::mvcc) struct Cut {
 }
 
 /// A walk over keys that may have something to remove.
-struct Search {
+struct CompactionScan {
     compacted: i64,
     work_left: usize,
     rows: Vec<RowKey>,
-    cuts: Vec<Cut>,
+    cuts: Vec<KeyCompaction>,
     next: Option<Vec<u8>>,
 }
 
@@ -50,26 +50,27 @@ impl Index {
         from: &[u8],
         compacted: i64,
         work_max: usize,
-    ) -> (Swept, Vec<Cut>) {
+    ) -> (Swept, Vec<KeyCompaction>) {
         let rows = Vec::new();
         let cuts = Vec::new();
         let work_left = work_max.max(2);
-        let mut search = Search { compacted, work_left, rows, cuts, next: None };
-        if self.summary.is_worn {
+        let mut search = CompactionScan { compacted, work_left, rows, cuts, next: None };
+        if self.summary.is_compactable {
             let bounds = Bounds { from: Some(from), until: None };
             let _ = self.root.search(bounds, &mut search);
         }
+        // The scan only reads, so that nodes which views share are copied only if they change.
         for cut in &search.cuts {
             Arc::make_mut(&mut self.root).cut(&cut.key, cut.keep);
         }
         if !search.cuts.is_empty() {
-            self.settle();
+            self.shrink_root();
         }
         (Swept { removed: search.rows, next: search.next }, search.cuts)
     }
 
     /// Removes roots with a single child, and recomputes the summary.
-    fn settle(&mut self) {
+    fn shrink_root(&mut self) {
         while let Node::Branch(branch) = &*self.root {
             let below = match &branch.children[..] {
                 [] => Arc::default(),
@@ -83,7 +84,7 @@ impl Index {
 }
 
 impl Node {
-    fn search(&self, bounds: Bounds<'_>, search: &mut Search) -> ControlFlow<()> {
+    fn search(&self, bounds: Bounds<'_>, search: &mut CompactionScan) -> ControlFlow<()> {
         let (start, end) = self.span(bounds);
         match self {
             Self::Leaf(leaf) => {
@@ -93,7 +94,7 @@ impl Node {
             }
             Self::Branch(branch) => {
                 for (place, child) in branch.children.iter().enumerate().take(end + 1).skip(start) {
-                    if child.summary.is_worn {
+                    if child.summary.is_compactable {
                         child.node.search(bounds.inside(place, (start, end)), search)?;
                     }
                 }
@@ -103,9 +104,9 @@ impl Node {
     }
 }
 
-impl Search {
+impl CompactionScan {
     fn look_at(&mut self, key: &[u8], history: &History) -> ControlFlow<()> {
-        if !history.is_worn() {
+        if !history.is_compactable() {
             return ControlFlow::Continue(());
         }
         // The key costs 1; without budget for a row as well, there would be no progress.
@@ -114,17 +115,18 @@ impl Search {
             return ControlFlow::Break(());
         }
         self.work_left -= 1;
-        let keep = match history.remains(self.compacted) {
-            Retained::All => return ControlFlow::Continue(()),
-            Retained::From(keep) => keep,
-            Retained::None => RevisionKey::last_of(i64::MAX),
+        let keep = match history.retained_by(self.compacted) {
+            RetainedVersions::All => return ControlFlow::Continue(()),
+            RetainedVersions::From(keep) => keep,
+            RetainedVersions::None => RevisionKey::last_of(i64::MAX),
         };
         let rows_before = self.rows.len();
-        let untold = history.rows_before(keep, self.work_left, &mut self.rows);
+        let first_remaining = history.rows_before(keep, self.work_left, &mut self.rows);
         let rows = self.rows.len() - rows_before;
         self.work_left -= rows;
-        self.cuts.push(Cut { key: key.to_vec(), rows, keep: untold });
-        if untold.is_some_and(|untold| untold < keep) {
+        self.cuts.push(KeyCompaction { key: key.to_vec(), rows, keep: first_remaining });
+        // The budget ended within this key's history, so the next step begins with the same key.
+        if first_remaining.is_some_and(|first_remaining| first_remaining < keep) {
             self.next = Some(key.to_vec());
             return ControlFlow::Break(());
         }

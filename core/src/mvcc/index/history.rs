@@ -70,7 +70,7 @@ impl Default for History {
 
 /// The part of a history that compaction keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Retained {
+pub(super) enum RetainedVersions {
     /// Everything.
     All,
     /// Changes from this one on.
@@ -89,7 +89,7 @@ impl History {
     }
 
     /// Whether compaction may ever find something to remove.
-    pub(super) fn is_worn(&self) -> bool {
+    pub(super) fn is_compactable(&self) -> bool {
         !self.newest.is_live() || !self.older.is_empty()
     }
 
@@ -125,23 +125,23 @@ impl History {
     /// The part that a compaction to `compacted` keeps. Reads at that revision need the newest
     /// version as of then. Watches that start there need all changes exactly at `compacted`,
     /// tombstones too.
-    pub(super) fn remains(&self, compacted: i64) -> Retained {
-        let Some(decisive) = self.as_of(compacted) else { return Retained::All };
-        if !decisive.is_live() && decisive.at.main == compacted {
+    pub(super) fn retained_by(&self, compacted: i64) -> RetainedVersions {
+        let Some(visible) = self.as_of(compacted) else { return RetainedVersions::All };
+        if !visible.is_live() && visible.at.main == compacted {
             crate::probe!("compaction at the revision of a deletion");
         }
-        let keep = if decisive.at.main == compacted {
+        let keep = if visible.at.main == compacted {
             RevisionKey::first_of(compacted)
-        } else if decisive.is_live() {
-            decisive.at
-        } else if decisive.at == self.newest.at {
-            return Retained::None;
+        } else if visible.is_live() {
+            visible.at
+        } else if visible.at == self.newest.at {
+            return RetainedVersions::None;
         } else {
-            decisive.at.next()
+            visible.at.next()
         };
         match self.older.first() {
-            Some(oldest) if oldest < keep => Retained::From(keep),
-            _ => Retained::All,
+            Some(oldest) if oldest < keep => RetainedVersions::From(keep),
+            _ => RetainedVersions::All,
         }
     }
 
@@ -159,26 +159,26 @@ impl History {
         rows: &mut Vec<RowKey>,
     ) -> Option<RevisionKey> {
         let mut left = rows_max;
-        let mut untold = None;
-        let mut tell = |version: &Version| {
+        let mut first_remaining = None;
+        let mut append = |version: &Version| {
             if version.at >= keep || left == 0 {
-                untold = Some(version.at);
+                first_remaining = Some(version.at);
                 return ControlFlow::Break(());
             }
             left -= 1;
             rows.push(version.row());
             ControlFlow::Continue(())
         };
-        if self.older.visit(RevisionKey::default(), &mut tell).is_continue() {
-            let _ = tell(&self.newest);
+        if self.older.visit(RevisionKey::default(), &mut append).is_continue() {
+            let _ = append(&self.newest);
         }
-        untold
+        first_remaining
     }
 
     /// The version that etcd's hash of history up to `main` counts as needed. etcd looks at the
     /// first generation that ends at or after `main`, and at none if that ends exactly there.
     pub(super) fn hashed_as_of(&self, main: i64) -> Option<Version> {
-        let decisive = self.as_of(main)?;
+        let visible = self.as_of(main)?;
         let ended_before = || {
             let flow = self.older.visit(RevisionKey::first_of(main), &mut |version| {
                 if version.at.main == main && !version.is_live() {
@@ -188,8 +188,8 @@ impl History {
             });
             flow.is_break()
         };
-        let ended = !decisive.is_live() || (decisive.at.main == main && ended_before());
-        (!ended).then_some(decisive)
+        let ended = !visible.is_live() || (visible.at.main == main && ended_before());
+        (!ended).then_some(visible)
     }
 
     /// No compaction up to `swept` has anything left to remove. `visit` gets each version.
@@ -273,24 +273,28 @@ mod tests {
 
     #[test]
     fn compaction_keeps_what_reads_at_its_revision_need() {
-        let from = |main| Retained::From(RevisionKey::first_of(main));
-        for (changes, compacted, remains) in [
-            ("p", 2, Retained::All),
-            ("p", 9, Retained::All),
-            ("pp", 2, Retained::All),
+        let from = |main| RetainedVersions::From(RevisionKey::first_of(main));
+        for (changes, compacted, retained_by) in [
+            ("p", 2, RetainedVersions::All),
+            ("p", 9, RetainedVersions::All),
+            ("pp", 2, RetainedVersions::All),
             ("pp", 3, from(3)),
             ("pp--p", 5, from(3)),
             ("pp.", 3, from(3)),
             ("pp.", 4, from(4)),
-            ("pp.", 5, Retained::None),
-            (".", 2, Retained::All),
-            (".", 3, Retained::None),
+            ("pp.", 5, RetainedVersions::None),
+            (".", 2, RetainedVersions::All),
+            (".", 3, RetainedVersions::None),
             ("pp.-p", 4, from(4)),
-            ("pp.-p", 5, Retained::From(RevisionKey { main: 4, sub: 1 })),
+            ("pp.-p", 5, RetainedVersions::From(RevisionKey { main: 4, sub: 1 })),
             ("pp.-p", 6, from(6)),
-            ("--p", 3, Retained::All),
+            ("--p", 3, RetainedVersions::All),
         ] {
-            assert_eq!(history(changes).remains(compacted), remains, "{changes} at {compacted}");
+            assert_eq!(
+                history(changes).retained_by(compacted),
+                retained_by,
+                "{changes} at {compacted}"
+            );
         }
     }
 
@@ -299,9 +303,10 @@ mod tests {
         let history = history("pp.p");
         let told = |keep: i64, rows_max: usize| {
             let mut rows = Vec::new();
-            let untold = history.rows_before(RevisionKey::first_of(keep), rows_max, &mut rows);
+            let first_remaining =
+                history.rows_before(RevisionKey::first_of(keep), rows_max, &mut rows);
             let rows: Vec<_> = rows.iter().map(|row| (row.at.main, row.is_tombstone)).collect();
-            (rows, untold.map(|at| at.main))
+            (rows, first_remaining.map(|at| at.main))
         };
         assert_eq!(told(5, 9), (vec![(2, false), (3, false), (4, true)], Some(5)));
         assert_eq!(told(5, 2), (vec![(2, false), (3, false)], Some(4)));

@@ -9,20 +9,20 @@
 //!
 //! ```text
 //!            [ g | p ]          separators: the shortest that tell neighbours apart
-//!           /    |    \         each child with its summary: live keys, newest revision, worn
+//!           /    |    \         each child's summary: live keys, newest revision, compactable
 //!   [a c f]   [g h k]  [q z]    keys, packed
 //!    . . .     . . .    . .     histories: newest version in place, older ones in a run
 //! ```
 //!
 //! The summaries make three things cheap: counting (a child wholly inside the range and unchanged
 //! since the requested revision adds its live keys), skipping deleted keys (a child without live
-//! keys is not visited), and compaction (a child that is not worn has nothing to remove).
+//! keys is not visited), and compaction (a child that is not compactable is skipped).
 //!
 //! Invariants
 //! - Keys ascend; a child's keys are at or above the separator before it, below the one after it.
 //! - Versions of one key ascend by revision.
 //! - A child's summary is that of its node; but after a compaction `newest` may be too high, and
-//!   `is_worn` true without need.
+//!   `is_compactable` true without need.
 //! - No node but the root is empty.
 //!
 //! Deliberately absent: values (they are records in the store), and removal of a key other than

@@ -36,9 +36,11 @@ impl Index {
     ) -> Option<Since<'_>> {
         let mut since = Since { changes: BTreeMap::new(), until, work: 0, from, changes_max };
         let flow = match range {
-            KeyRange::One(key) => self.root.entry(key).map_or(ControlFlow::Continue(()), |it| {
-                since.look_at(it.0.keys.get(it.1), &it.0.histories[it.1])
-            }),
+            KeyRange::One(key) => {
+                self.root.entry(key).map_or(ControlFlow::Continue(()), |(leaf, place)| {
+                    since.look_at(leaf.keys.get(place), &leaf.histories[place])
+                })
+            }
             _ => since.walk(&self.root, Bounds::of(range)),
         };
         flow.is_continue().then_some(since)

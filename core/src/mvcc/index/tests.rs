@@ -42,7 +42,7 @@ fn check_node(node: &Node, is_root: bool, low: Option<&[u8]>, high: Option<&[u8]
 fn check_stats(kept: Summary, summed: Summary) {
     assert_eq!(kept.live, summed.live);
     assert!(kept.newest >= summed.newest);
-    assert!(kept.is_worn || !summed.is_worn);
+    assert!(kept.is_compactable || !summed.is_compactable);
 }
 
 fn check(index: &Index) -> usize {

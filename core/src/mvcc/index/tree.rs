@@ -1,4 +1,8 @@
-//! Nodes, and how they grow and shrink.
+//! The nodes of the key index, a copy-on-write B+ tree, and how they split and merge.
+//!
+//! A leaf holds keys, each with its *history*: the list of its versions. To *push* is to append
+//! versions, and to *cut* is to remove the oldest ones. Views share nodes, so a change copies the
+//! path to its leaf (`Arc::make_mut`). Each child has a [`Summary`], by which a walk skips it.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -52,7 +56,7 @@ pub(super) struct Summary {
     /// No version is newer than this main revision.
     pub(super) newest: i64,
     /// Whether there may be something to compact.
-    pub(super) is_worn: bool,
+    pub(super) is_compactable: bool,
 }
 
 /// A change of one key.
@@ -74,14 +78,14 @@ impl Change {
 }
 
 /// Changes in order of keys; those of one key by revision.
-pub(super) type Sorted<I> = Peekable<I>;
+pub(super) type SortedChanges<I> = Peekable<I>;
 
 /// How pushing changed a node.
 #[derive(Default)]
-pub(super) struct Pushed {
+pub(super) struct PushOutcome {
     live: i64,
     newest: i64,
-    is_worn: bool,
+    is_compactable: bool,
     /// The newest version of the last key.
     pub(super) last: Option<Version>,
     pub(super) split: Option<Split>,
@@ -118,17 +122,17 @@ impl Default for Node {
 }
 
 impl Summary {
-    pub(super) fn absorb(&mut self, pushed: &Pushed) {
+    pub(super) fn absorb(&mut self, pushed: &PushOutcome) {
         self.live = self.live.saturating_add_signed(pushed.live);
         self.newest = self.newest.max(pushed.newest);
-        self.is_worn |= pushed.is_worn;
+        self.is_compactable |= pushed.is_compactable;
     }
 
     fn sum(self, other: Self) -> Self {
         Self {
             live: self.live + other.live,
             newest: self.newest.max(other.newest),
-            is_worn: self.is_worn || other.is_worn,
+            is_compactable: self.is_compactable || other.is_compactable,
         }
     }
 }
@@ -156,7 +160,7 @@ impl Node {
                     summary.sum(Summary {
                         live: u64::from(history.newest().is_live()),
                         newest: history.newest().at.main,
-                        is_worn: history.is_worn(),
+                        is_compactable: history.is_compactable(),
                     })
                 })
             }
@@ -178,9 +182,9 @@ impl Node {
     /// Applies changes of keys before `until`, stopping after a split.
     pub(super) fn push<'k>(
         &mut self,
-        changes: &mut Sorted<impl Iterator<Item = (&'k [u8], Change)>>,
+        changes: &mut SortedChanges<impl Iterator<Item = (&'k [u8], Change)>>,
         until: Option<&[u8]>,
-    ) -> Pushed {
+    ) -> PushOutcome {
         match self {
             Self::Leaf(leaf) => leaf.push(changes, until),
             Self::Branch(branch) => branch.push(changes, until),
@@ -239,7 +243,7 @@ impl Node {
         let width = self.width();
         let covers = summary.live == own.live
             && summary.newest >= own.newest
-            && summary.is_worn >= own.is_worn;
+            && summary.is_compactable >= own.is_compactable;
         assert!(covers, "a node of the key index has {own:?}, but its parent says {summary:?}");
         let Branch { separators, children } = match self {
             Self::Branch(branch) => branch,
@@ -267,11 +271,11 @@ impl Node {
     }
 }
 
-impl Pushed {
+impl PushOutcome {
     fn absorb(&mut self, other: &Self) {
         self.live += other.live;
         self.newest = self.newest.max(other.newest);
-        self.is_worn |= other.is_worn;
+        self.is_compactable |= other.is_compactable;
         self.last = other.last;
     }
 }
@@ -284,10 +288,10 @@ fn is_before(key: &[u8], until: Option<&[u8]>) -> bool {
 impl Leaf {
     fn push<'k>(
         &mut self,
-        changes: &mut Sorted<impl Iterator<Item = (&'k [u8], Change)>>,
+        changes: &mut SortedChanges<impl Iterator<Item = (&'k [u8], Change)>>,
         until: Option<&[u8]>,
-    ) -> Pushed {
-        let mut pushed = Pushed::default();
+    ) -> PushOutcome {
+        let mut pushed = PushOutcome::default();
         let mut from = None;
         while pushed.split.is_none()
             && let Some((key, change)) = changes.next_if(|(key, _)| is_before(key, until))
@@ -303,7 +307,7 @@ impl Leaf {
         key: &[u8],
         change: Change,
         from: Option<usize>,
-        pushed: &mut Pushed,
+        pushed: &mut PushOutcome,
     ) -> usize {
         let found = match from {
             Some(from) => self.keys.search_from(from, key),
@@ -314,7 +318,8 @@ impl Leaf {
         pushed.live += i64::from(version.is_live());
         pushed.live -= i64::from(before.is_some_and(|before| before.is_live()));
         pushed.newest = pushed.newest.max(version.at.main);
-        pushed.is_worn |= !version.is_live() || before.is_some();
+        // Compaction can remove only tombstones and versions that were replaced.
+        pushed.is_compactable |= !version.is_live() || before.is_some();
         pushed.last = Some(version);
         match found {
             Ok(place) => {
@@ -364,10 +369,10 @@ impl Leaf {
 impl Branch {
     fn push<'k>(
         &mut self,
-        changes: &mut Sorted<impl Iterator<Item = (&'k [u8], Change)>>,
+        changes: &mut SortedChanges<impl Iterator<Item = (&'k [u8], Change)>>,
         until: Option<&[u8]>,
-    ) -> Pushed {
-        let mut pushed = Pushed::default();
+    ) -> PushOutcome {
+        let mut pushed = PushOutcome::default();
         while pushed.split.is_none()
             && let Some((key, _)) = changes.peek()
             && is_before(key, until)
@@ -380,6 +385,7 @@ impl Branch {
             child.summary.absorb(&below);
             pushed.absorb(&below);
             if let Some(split) = below.split.take() {
+                // The summary still counts the keys that have moved to the new sibling.
                 child.summary = child.node.summary();
                 self.children.insert(place + 1, Child::new(Arc::new(split.right)));
                 Arc::make_mut(&mut self.separators).insert(place, &split.separator);

@@ -9,16 +9,17 @@ use super::walk::Bounds;
 use crate::schema::RevisionKey;
 
 /// Gets a key, a version of it, and whether that is its newest one.
-type Visit<'v> = dyn FnMut(&[u8], &Version, bool) -> ControlFlow<()> + 'v;
+type VersionVisitor<'v> = dyn FnMut(&[u8], &Version, bool) -> ControlFlow<()> + 'v;
 
 impl Index {
     /// Visits versions in the order of key and revision, from `from` on, until `visit` breaks.
     pub(in crate::mvcc) fn visit_versions(
         &self,
         from: (&[u8], RevisionKey),
-        visit: &mut Visit<'_>,
+        visit: &mut VersionVisitor<'_>,
     ) {
-        let _ = walk(&self.root, Bounds { from: Some(from.0), until: None }, from.1, visit);
+        let (key, revision) = from;
+        let _ = walk(&self.root, Bounds { from: Some(key), until: None }, revision, visit);
     }
 }
 
@@ -26,7 +27,7 @@ fn walk(
     node: &Node,
     bounds: Bounds<'_>,
     first: RevisionKey,
-    visit: &mut Visit<'_>,
+    visit: &mut VersionVisitor<'_>,
 ) -> ControlFlow<()> {
     let (start, end) = node.span(bounds);
     match node {

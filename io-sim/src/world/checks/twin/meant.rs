@@ -44,15 +44,15 @@ const EXPECTED: &[&str] = &[
     "state.replicated.kv.now.hashes",
     // Samples and digests of the past. Only the leader that hears of one again compares it.
     "state.compactor.samples",
-    "state.compactor.has_cut",
+    "state.compactor.has_compacted",
     "state.compactor.asked",
     "state.integrity.digest_history",
     "state.integrity.comparison",
-    "state.replicated.leases.elections.last",
+    "state.replicated.leases.elections.leaders_seen_at",
     // After a restart, the next reports show again whose limits differ.
-    "state.owes_limits",
+    "state.must_repeat_limits",
     // A member that restarts after its repair leaves its alarm to the operator.
-    "state.integrity.repaired_until",
+    "state.integrity.clears_alarm_until",
     // A cache for watchers, the pace of their catch-up, and free places for them.
     "state.hub.recent",
     "state.hub.throttle",
@@ -60,12 +60,12 @@ const EXPECTED: &[&str] = &[
     // Key metadata describes removed records until its rows are rewritten, which is put off.
     "state.replicated.kv.metadata_table",
     // The twin joins a term in its middle. A member that really restarts never leads that term.
-    "state.replicated.lineage.since",
-    "state.replicated.lineage.term_before",
+    "state.replicated.timeline_position.since",
+    "state.replicated.timeline_position.term_before",
     "state.backup_feed.leads.since",
     "state.backup_feed.leads.term_before",
     // Only the running member has had a read barrier.
-    "state.confirmed",
+    "state.leadership_confirmed_at",
     "state.single_member",
     "view.facts.is_single_member",
     // Back-offs outlast their causes. The scripts show that they have no effect after a long calm.
