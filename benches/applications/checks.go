@@ -103,3 +103,12 @@ func (h history) checkWatch(w watch) error {
 	}
 	return nil
 }
+
+func (h history) checkWatchesCaughtUp() error {
+	for _, w := range h.Watches {
+		if missing := len(h.expectedEvents(w)) - len(w.Arrivals); missing > 0 {
+			return fmt.Errorf("watch %q lacks %d events", w.Name, missing)
+		}
+	}
+	return nil
+}

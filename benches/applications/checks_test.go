@@ -69,3 +69,25 @@ func TestFailureAtTheEndAndSilentWatchAreNoRecovery(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestTrimmedHistoryStillChecksTheNextRound(t *testing.T) {
+	for read, expected := range map[string]string{"b": "<nil>", "c": "Illegal", "": "Illegal"} {
+		h := soundHistory()
+		h.trim(h.Committed)
+		if len(h.Calls) != 1 || len(h.Committed) != 1 || len(h.Watches[0].Arrivals) != 1 {
+			t.Fatalf("more than the last put is left: %+v", h)
+		}
+		d := event{5, "d"}
+		h.Calls = append(h.Calls,
+			call{Kind: get, Value: "b", Began: at(3500), Ended: at(3510)},
+			call{Kind: get, Value: read, Began: at(4000), Ended: at(4010)},
+			call{Kind: put, Value: "d", Began: at(5000), Ended: at(5010)})
+		h.Committed = append(h.Committed, d)
+		if got := fmt.Sprint(h.check()); !strings.Contains(got, expected) {
+			t.Errorf("read of %q: %s", read, got)
+		}
+		if h.checkWatchesCaughtUp() == nil {
+			t.Error("the watch lacks the last event, but counts as caught up")
+		}
+	}
+}

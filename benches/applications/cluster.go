@@ -43,7 +43,7 @@ type cluster struct {
 }
 
 func startCluster(ctx context.Context, s scenario) (*cluster, error) {
-	config, err := issueCertificates()
+	config, err := issueCertificates(s)
 	if err != nil {
 		return nil, err
 	}
@@ -57,6 +57,7 @@ func startCluster(ctx context.Context, s scenario) (*cluster, error) {
 		if err != nil {
 			return nil, err
 		}
+		m.program = *olderPath
 		c.voters = append(c.voters, m)
 	}
 	for _, m := range c.voters {
@@ -106,6 +107,10 @@ func (c *cluster) enableAuthentication(ctx context.Context) error {
 }
 
 func (c *cluster) connectAdmin(m *machine) (err error) {
+	if m.admin != nil {
+		// The error only says that the client's context has ended.
+		_ = m.admin.Close()
+	}
 	m.admin, err = clientv3.New(c.clientConfig(m.endpoint()))
 	return err
 }
@@ -113,7 +118,7 @@ func (c *cluster) connectAdmin(m *machine) (err error) {
 func (c *cluster) createMachine() (*machine, error) {
 	c.machineCount++
 	m := &machine{name: fmt.Sprint("m", c.machineCount), host: hostOf(c.machineCount)}
-	return m, errors.Join(m.createNetwork(), m.createDisk(c.fault == hungDisk))
+	return m, errors.Join(m.createNetwork(), m.createDisk(c.scenario))
 }
 
 func (c *cluster) start(m *machine) error {
@@ -131,6 +136,8 @@ func (c *cluster) start(m *machine) error {
 		program = *etcdPath
 	case c.suite == keepingClients:
 		flags = append(flags, "--send-clients-away=false")
+	case c.isLongRun():
+		flags = append(longRunFlags(m), "--join="+strings.Join(urls, ","))
 	case !c.isStory():
 		flags = []string{"--join=" + strings.Join(urls, ","), "--replace-after=3s"}
 	}
@@ -138,7 +145,7 @@ func (c *cluster) start(m *machine) error {
 	if c.hasPassword {
 		flags = append(flags, "--bcrypt-cost=4")
 	}
-	return m.start(program, c.scheme(), flags)
+	return m.start(program, c.scheme(), append(flags, c.tlsFlags()...))
 }
 
 func (c *cluster) startGateway(ctx context.Context) error {
@@ -242,15 +249,19 @@ func (c *cluster) findLeader(ctx context.Context) (found *machine, err error) {
 	return found, err
 }
 
-// Moves leadership, if the member does not have the scenario's role.
 func (c *cluster) assignRole(ctx context.Context, m *machine) error {
-	return waitFor(ctx, "the victim's role", func(ctx context.Context) error {
+	return c.setRole(ctx, m, c.role)
+}
+
+// Moves leadership, if the member does not have that role.
+func (c *cluster) setRole(ctx context.Context, m *machine, wanted role) error {
+	return waitFor(ctx, "the role of "+m.name, func(ctx context.Context) error {
 		current, err := c.findLeader(ctx)
-		if err != nil || (current == m) == (c.role == leader) {
+		if err != nil || (current == m) == (wanted == leader) {
 			return err
 		}
 		next := m
-		if c.role == follower {
+		if wanted == follower {
 			next = c.votersExcept(m)[0]
 		}
 		_, err = current.admin.MoveLeader(ctx, next.id)

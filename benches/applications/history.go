@@ -104,8 +104,39 @@ func (h *history) complete(ctx context.Context, member *clientv3.Client, name st
 		}
 		h.Sessions[lease] = isAlive && remaining.TTL >= 0
 	}
-	h.Committed, err = readCommitted(ctx, member, name, 1)
+	events, err := readCommitted(ctx, member, name, h.lastRevision()+1)
+	h.Committed = slices.Concat(h.Committed, events)
 	return err
+}
+
+func (h history) lastRevision() int64 {
+	if len(h.Committed) == 0 {
+		return 0
+	}
+	return h.Committed[len(h.Committed)-1].Revision
+}
+
+// Forgets what has been checked, so that a history of any length fits in memory. Later checks still
+// need the last put of each key, and the failed puts, which may yet take effect.
+func (h *history) trim(committed []event) {
+	puts := h.putsByValue()
+	isCommitted, last := map[string]bool{}, map[int]string{}
+	for _, e := range committed {
+		isCommitted[e.Value], last[puts[e.Value].Key] = true, e.Value
+	}
+	isOverwritten := func(value string) bool {
+		return isCommitted[value] && last[puts[value].Key] != value
+	}
+	h.Calls = slices.DeleteFunc(h.Calls, func(c call) bool {
+		return c.Kind != put || isOverwritten(c.Value)
+	})
+	h.Committed = slices.DeleteFunc(committed, func(e event) bool { return isOverwritten(e.Value) })
+	for i, w := range h.Watches {
+		h.Watches[i].Arrivals = slices.DeleteFunc(w.Arrivals, func(a arrival) bool {
+			return isOverwritten(a.Value)
+		})
+	}
+	h.WatchErrors = nil
 }
 
 // Reads all writes of a load from a member. Kubernetes wraps values, so they are searched for.

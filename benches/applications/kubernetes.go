@@ -35,17 +35,18 @@ type object struct {
 	Message string
 }
 
-func (t *trial) startKubernetes(ctx context.Context) error {
+func (t *trial) startKubernetes(ctx context.Context, flags ...string) error {
 	k := kubernetes{t.web("https://127.0.0.1:6443")}
-	err := spawn("kube-apiserver", exec.Command(*kubePath,
+	command := exec.Command(*kubePath,
 		"--etcd-servers=https://"+strings.Join(t.endpoints(), ",https://"),
 		"--etcd-cafile="+caFile, "--etcd-certfile="+certFile, "--etcd-keyfile="+keyFile,
 		"--client-ca-file="+caFile, "--tls-cert-file="+certFile, "--tls-private-key-file="+keyFile,
 		"--service-account-key-file="+certFile, "--service-account-signing-key-file="+keyFile,
 		"--service-account-issuer="+k.base, "--service-cluster-ip-range=10.0.0.0/16",
 		"--bind-address=127.0.0.1", "--advertise-address=127.0.0.1",
-		"--endpoint-reconciler-type=none"))
-	if err != nil {
+		"--endpoint-reconciler-type=none")
+	command.Args = append(command.Args, flags...)
+	if err := spawn("kube-apiserver", command); err != nil {
 		return err
 	}
 	for _, path := range []string{"/readyz", "/api/v1/namespaces/default"} {

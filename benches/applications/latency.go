@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -52,6 +51,5 @@ func measureLatency(ctx context.Context, s scenario) (outcome, error) {
 }
 
 func median(times []time.Duration) time.Duration {
-	slices.Sort(times)
-	return times[len(times)/2].Round(time.Microsecond)
+	return percentile(times, 50).Round(time.Microsecond)
 }

@@ -32,6 +32,8 @@ type load struct {
 	// Drawn at random: a fixed order would fall into step with the clients' round robin.
 	kinds   []callKind
 	clients []client
+	// Numbers go on from run to run, so that no value repeats.
+	callCount int
 
 	mutex   sync.Mutex
 	history history
@@ -48,11 +50,12 @@ func (l *load) run(ctx context.Context, stop <-chan struct{}) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	ticks := time.Tick(l.interval)
-	for number := 0; ; number++ {
+	for ; ; l.callCount++ {
 		select {
 		case <-stop:
 			return
 		case <-ticks:
+			number := l.callCount
 			running.Go(func() { l.call(ctx, number) })
 		}
 	}

@@ -4,6 +4,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"os/exec"
 	"syscall"
@@ -21,6 +22,8 @@ type machine struct {
 	name, host string
 	id         uint64
 	command    *exec.Cmd
+	// If set, these replace the scenario's program and the machine's name from the next start on.
+	program, memberName string
 	// Reaches only this member, and is not measured.
 	admin *clientv3.Client
 }
@@ -29,6 +32,7 @@ func hostOf(number int) string { return fmt.Sprintf("%s.%d", subnet, number) }
 
 func (m *machine) endpoint() string { return m.host + ":2379" }
 func (m *machine) peerURL() string  { return "https://" + m.host + ":2380" }
+func (m *machine) member() string   { return cmp.Or(m.memberName, m.name) }
 func (m *machine) disk() string     { return disksFolder + "/" + m.name }
 
 func (m *machine) createNetwork() error {
@@ -40,9 +44,13 @@ func (m *machine) createNetwork() error {
 		ip -n %[1]s link set lo up`, m.name, m.host)
 }
 
-func (m *machine) createDisk(canHang bool) error {
-	if !canHang {
-		return shell("mount --mkdir -t tmpfs -o size=256M tmpfs %s", m.disk())
+func (m *machine) createDisk(s scenario) error {
+	if s.fault != hungDisk {
+		size := "256M"
+		if s.isLongRun() {
+			size = "2G"
+		}
+		return shell("mount --mkdir -t tmpfs -o size=%s tmpfs %s", size, m.disk())
 	}
 	return shell(`
 		mkdir -p %[1]s
@@ -53,18 +61,10 @@ func (m *machine) createDisk(canHang bool) error {
 func (m *machine) start(program, scheme string, clusterFlags []string) error {
 	clientURL := scheme + m.endpoint()
 	arguments := []string{
-		"--net=/run/netns/" + m.name, program,
-		"--name=" + m.name, "--data-dir=" + m.disk() + "/data",
+		"--net=/run/netns/" + m.name, cmp.Or(m.program, program),
+		"--name=" + m.member(), "--data-dir=" + m.disk() + "/data",
 		"--listen-client-urls=" + clientURL, "--advertise-client-urls=" + clientURL,
 		"--listen-peer-urls=" + m.peerURL(), "--initial-advertise-peer-urls=" + m.peerURL(),
-	}
-	prefixes := []string{"--peer-"}
-	if scheme == "https://" {
-		prefixes = append(prefixes, "--")
-	}
-	for _, prefix := range prefixes {
-		arguments = append(arguments, prefix+"client-cert-auth", prefix+"trusted-ca-file="+caFile,
-			prefix+"cert-file="+certFile, prefix+"key-file="+keyFile)
 	}
 	m.command = exec.Command("nsenter", append(arguments, clusterFlags...)...)
 	return spawn(m.name, m.command)

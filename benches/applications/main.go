@@ -4,6 +4,7 @@
 // The program starts itself once for each scenario, in new namespaces (sandbox.go). That process
 // starts members and clients, injects the fault (trial.go), and prints its rows of the table.
 // With -sweep, the scenarios are stories of faults that end (sweep.go).
+// With -long-run, there is one scenario, which looks for growth over time (long_run.go).
 package main
 
 import (
@@ -36,6 +37,9 @@ var (
 	selection = flag.String("run", "", "regular expression that selects scenarios by name")
 	isListing = flag.Bool("list", false, "only name the scenarios")
 	jobs      = flag.Int64("jobs", 4, "scenarios at once; a costly one counts as four")
+
+	longRunTime = flag.Duration("long-run", 0, "run one cluster for this time, such as 10m or 2h")
+	olderPath   = flag.String("older", "", "with -long-run: the program that members begin with")
 )
 
 func main() {
@@ -62,6 +66,11 @@ func runSelected() error {
 	}
 	if *isSweep && *isWhole {
 		list = func() []scenario { return allStories(goOnQuorate) }
+	}
+	if *longRunTime > 0 {
+		list, run, report = longRunScenarios, startSandbox, printNotes
+	} else if *olderPath != "" || *longRunTime < 0 {
+		return errors.New("-long-run needs a positive time, such as 10m")
 	}
 	selected := slices.DeleteFunc(list(), func(s scenario) bool {
 		return !pattern.MatchString(s.name())

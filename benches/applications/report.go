@@ -38,6 +38,10 @@ func printTable(selected []scenario, outcomes []outcome) {
 				goals(s, r))
 		}
 	}
+	printNotes(selected, outcomes)
+}
+
+func printNotes(_ []scenario, outcomes []outcome) {
 	for _, o := range outcomes {
 		if o.Note != "" {
 			fmt.Printf("\n%s\n", o.Note)

@@ -8,10 +8,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log"
 	"os"
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -24,7 +26,7 @@ const (
 )
 
 func startSandbox(ctx context.Context, s scenario) outcome {
-	ctx, cancel := context.WithTimeout(ctx, scenarioTimeout)
+	ctx, cancel := context.WithTimeout(ctx, *longRunTime+scenarioTimeout)
 	defer cancel()
 	command := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
 	// Other variables could configure members, or send clients to a proxy.
@@ -36,6 +38,11 @@ func startSandbox(ctx context.Context, s scenario) outcome {
 	command.Cancel = func() error { return command.Process.Signal(syscall.SIGTERM) }
 	var stderr strings.Builder
 	command.Stderr = &stderr
+	if s.isLongRun() {
+		// It reports its progress there.
+		command.Stderr = os.Stderr
+		raisePriority()
+	}
 	var result outcome
 	output, err := command.Output()
 	if err == nil {
@@ -47,8 +54,18 @@ func startSandbox(ctx context.Context, s scenario) outcome {
 	return result
 }
 
+// Lets the processes that this goroutine starts run before others. Otherwise a machine that gets
+// busier would look like growing latency. A priority belongs to a thread, and children inherit it.
+func raisePriority() {
+	runtime.LockOSThread()
+	if err := syscall.Setpriority(syscall.PRIO_PROCESS, 0, -15); err != nil {
+		log.Printf("other programs may disturb the latencies: raising the priority: %v", err)
+	}
+}
+
 func runInSandbox() error {
-	all := slices.Concat(scenarios(), allStories(goOnQuorate, goOnEtcd, keepingClients))
+	all := slices.Concat(scenarios(), longRunScenarios(),
+		allStories(goOnQuorate, goOnEtcd, keepingClients))
 	name := os.Getenv(scenarioVariable)
 	index := slices.IndexFunc(all, func(s scenario) bool { return s.name() == name })
 	if os.Getpid() != 1 || index < 0 {
@@ -67,6 +84,8 @@ func runInSandbox() error {
 		run = measureLatency
 	} else if all[index].isStory() {
 		run = runStory
+	} else if all[index].isLongRun() {
+		run = runLong
 	}
 	result, err := run(ctx, all[index])
 	if err != nil {

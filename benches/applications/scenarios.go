@@ -27,6 +27,7 @@ const (
 	goOnEtcd        suite = "etcd"
 	othersOnQuorate suite = "others"          // Kubernetes, Patroni and Python.
 	keepingClients  suite = "quorate-keeping" // With --send-clients-away=false.
+	longRunSuite    suite = "long-run"        // Go and Kubernetes.
 )
 
 // A role is what the victim, the member that the fault hits, is at that time.
@@ -79,6 +80,7 @@ func (s scenario) name() string {
 }
 
 func (s scenario) isLatency() bool { return s.fault == noFault }
+func (s scenario) isLongRun() bool { return s.suite == longRunSuite }
 func (s scenario) isStory() bool   { return s.duration > 0 }
 
 func (s scenario) isLeftOut() bool {

@@ -18,7 +18,9 @@ const (
 
 type trial struct {
 	*cluster
-	victim  *machine
+	victim *machine
+	// A machine without a member, which clients list because it will get one.
+	standby *machine
 	loads   []*load
 	patroni *patroni
 	timeline
@@ -37,7 +39,7 @@ func runTrial(ctx context.Context, s scenario) (outcome, error) {
 	if err := startClients(ctx); err != nil {
 		return outcome{}, err
 	}
-	if err := t.injectUnderLoad(ctx); err != nil {
+	if err := t.underLoad(ctx, func() error { return t.injectAndObserve(ctx) }); err != nil {
 		return outcome{}, err
 	}
 	if err := t.checkFaultHadEffect(ctx); err != nil {
@@ -47,6 +49,9 @@ func runTrial(ctx context.Context, s scenario) (outcome, error) {
 }
 
 func (t *trial) endpoints() []string {
+	if t.standby != nil {
+		return append(t.voterEndpoints(), t.standby.endpoint())
+	}
 	switch t.route {
 	case gateway, haproxy:
 		return []string{gatewayEndpoint}
@@ -84,7 +89,8 @@ func (t *trial) startOtherClients(ctx context.Context) (err error) {
 	return t.startPython(ctx)
 }
 
-func (t *trial) injectUnderLoad(ctx context.Context) error {
+// Runs the loads while the action runs, and then waits for their last calls.
+func (t *trial) underLoad(ctx context.Context, action func() error) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	stop := make(chan struct{})
@@ -92,6 +98,10 @@ func (t *trial) injectUnderLoad(ctx context.Context) error {
 	for _, l := range t.loads {
 		running.Go(func() { l.run(ctx, stop) })
 	}
+	return action()
+}
+
+func (t *trial) injectAndObserve(ctx context.Context) error {
 	// A busy machine may have caused an election.
 	if err := errors.Join(sleep(ctx, warmUp), t.assignRole(ctx, t.victim)); err != nil {
 		return err
