@@ -21,7 +21,7 @@
 //!   transport/  ports, connections, streams between members; tls/ certificates and keys
 //!       |  grpc/  gateway/  http/   decode requests; no server behaviour here
 //!       v
-//!   driver.rs   the loops: replica, log, state, store
+//!   driver/     the loops: replica, log, state, store
 //!       |
 //!       v
 //!   disk/       the log in etcd's format, the store in fjall, snapshots

@@ -71,7 +71,8 @@ pub(super) struct RunArgs {
     /// File of known failures, which do not fail the run: one a line; `#` begins a comment.
     #[arg(long, value_name = "FILE")]
     known: Option<PathBuf>,
-    /// Fail if the limits of docs/identity.md excuse an objection in more than this share of seeds.
+    /// Fail if the exceptions of docs/identity.md excuse an objection in more than this share of
+    /// seeds.
     #[arg(long, value_name = "PERCENT")]
     excused_max: Option<u64>,
     /// Write the result as JUnit XML to this file.
@@ -264,8 +265,8 @@ fn report<S: Scenario>(args: &RunArgs, sum: &Totals, wall: Duration) -> std::io:
     if sum.is_excused_too_often(args) {
         let Totals { excused, seeds, .. } = sum;
         say(&format!(
-            "but a limit has excused an objection in {excused} of {seeds} seeds, which is above \
-             --excused-max; the counts limit-* say which one has grown"
+            "but an exception has excused an objection in {excused} of {seeds} seeds, which is \
+             above --excused-max; the counts limit-* say which one has grown"
         ));
     }
     for (path, text) in [(&args.junit, outcome.junit()), (&args.json, outcome.json())] {

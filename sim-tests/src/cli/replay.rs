@@ -69,7 +69,7 @@ pub(super) fn replay<S: Scenario>(args: &ReplayArgs) -> Result<Found, io::Error>
         }
         None => {
             if let Some(limit) = report.limit() {
-                say(&format!("{limit} has excused an objection: see docs/identity.md#limits"));
+                say(&format!("{limit} has excused an objection: see docs/identity.md#exceptions"));
             }
             say(&format!("seed {}: nothing failed", plan.seed));
             Ok(Found::Nothing)
