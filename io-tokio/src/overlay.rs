@@ -13,7 +13,7 @@ use quorate_core::error::StorageFault;
 use quorate_core::storage::{StateRead, Table, Write};
 
 /// A scan calls this for each row, until it breaks.
-pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
+pub(crate) type RowVisitor<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
 /// Shows the rows of `base` as they would be after some writes.
 pub struct Overlay {
@@ -59,8 +59,8 @@ impl StateRead for Overlay {
 /// Visits the rows of a scan as they are after `changed`, whose rows are in key order.
 pub(crate) fn scan_changed(
     changed: impl Iterator<Item = (Bytes, Option<Bytes>)>,
-    visit: Visit<'_>,
-    scan: impl FnOnce(Visit<'_>) -> Result<(), StorageFault>,
+    visit: RowVisitor<'_>,
+    scan: impl FnOnce(RowVisitor<'_>) -> Result<(), StorageFault>,
 ) -> Result<(), StorageFault> {
     let mut changed = changed.peekable();
     let mut flow = ControlFlow::Continue(());

@@ -6,17 +6,17 @@
 //! | clients -> state | [`CLIENT_INPUTS_MAX`] | refused: too many requests |
 //! | peers -> replica | [`PEER_MESSAGES_MAX`] | dropped; raft sends again |
 //! | peers -> state | [`PEER_QUESTIONS_MAX`] | dropped; the asker times out |
-//! | I/O threads <-> state, in batches | as clients -> state; frames by the machine | as there |
+//! | I/O threads <-> state, in batches | as clients -> state; frames by the core | as there |
 //! | state -> a watch stream | [`STREAM_FRAMES_MAX`] | closed; the client resumes it |
-//! | between the four loops | by the machines | never full |
+//! | between the four loops | by the state machines | never full |
 //! | ranges that wait for memory | [`RANGES_WAITING_MAX`] | refused: too many requests |
 //! | reads that may take long | [`HEAVY_READS_WAITING_MAX`] | refused: too many requests |
 //! | large answers -> clients | [`REPLY_BYTES_MAX`] | further ones wait |
 //! | incomplete messages from clients | [`ARRIVING_BYTES_MAX`] | the longest idle one is refused |
 //!
 //! The queues between the loops have no capacity of their own: sending never waits, so full queues
-//! cannot deadlock the loops. The machines bound their content: committed entries on their way to
-//! `State` by `APPLY_BYTES_MAX`, proposals and barriers by `PENDING_REQUESTS_MAX` and
+//! cannot deadlock the loops. The state machines bound their content: committed entries on their
+//! way to `State` by `APPLY_BYTES_MAX`, proposals and barriers by `PENDING_REQUESTS_MAX` and
 //! `PENDING_READS_MAX`, batches for the log by `UNCOMMITTED_BYTES_MAX`, batches for the store by
 //! `Config::store_lag_bytes_max`. Each loop takes all waiting messages in one turn.
 
@@ -28,13 +28,13 @@ pub const CLIENT_INPUTS_MAX: usize = 65_536;
 pub const PEER_MESSAGES_MAX: usize = 4_096;
 /// Requests and answers of other members that wait for the state's loop.
 pub const PEER_QUESTIONS_MAX: usize = 8_192;
-/// Frames that wait in a watch stream. The machine's limit for frames with events is lower, which
-/// leaves room for answers to create and cancel requests.
+/// Frames that wait in a watch stream. The state machine's limit for frames with events is lower,
+/// which leaves room for answers to create and cancel requests.
 pub const STREAM_FRAMES_MAX: usize = 1_024;
-/// Frames sent to the client before the machine gets credit for them. Far below the machine's
-/// limit, so that it never stalls on frames that are already sent.
+/// Frames sent to the client before the state machine gets credit for them. Far below the state
+/// machine's limit, so that it never stalls on frames that are already sent.
 pub const STREAM_CREDIT_FRAMES: usize = 32;
-/// Bytes sent to the client before the machine gets credit for them.
+/// Bytes sent to the client before the state machine gets credit for them.
 pub const STREAM_CREDIT_BYTES: usize = quorate_core::limits::STREAM_BYTES_MAX / 4;
 /// Ranges and transactions that wait for memory for their answers. One connection may have a
 /// quarter of them.

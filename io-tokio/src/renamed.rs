@@ -21,6 +21,15 @@ pub mod in_bootstrap {
     pub mod alone {
         pub use crate::bootstrap::force_new_cluster::*;
     }
+    /// Renamed to `lifecycle_runner`.
+    #[deprecated(note = "renamed to `lifecycle_runner`")]
+    pub mod lost {
+        quorate_core::renamed!(
+            Others,
+            crate::bootstrap::lifecycle_runner::LifecycleRunner,
+            "renamed to `LifecycleRunner`"
+        );
+    }
 }
 
 /// Old names in `crate::cli`.

@@ -12,16 +12,16 @@ use std::task::{Context, Poll, Wake, Waker};
 pub(crate) struct WhenWoken<F> {
     future: F,
     /// Made at the first poll, and again if the task's waker changes.
-    alarm: Option<Arc<Alarm>>,
+    alarm: Option<Arc<FlagWaker>>,
 }
 
 /// The waker that the inner future gets.
-struct Alarm {
+struct FlagWaker {
     has_rung: AtomicBool,
     task: Waker,
 }
 
-impl Wake for Alarm {
+impl Wake for FlagWaker {
     fn wake(self: Arc<Self>) {
         self.has_rung.store(true, Ordering::Release);
         self.task.wake_by_ref();
@@ -45,7 +45,7 @@ impl<F: Future + Unpin> Future for WhenWoken<F> {
         let Self { future, alarm } = &mut *self;
         alarm.take_if(|alarm| !alarm.task.will_wake(cx.waker()));
         let alarm = alarm.get_or_insert_with(|| {
-            Arc::new(Alarm { has_rung: AtomicBool::new(true), task: cx.waker().clone() })
+            Arc::new(FlagWaker { has_rung: AtomicBool::new(true), task: cx.waker().clone() })
         });
         if !alarm.has_rung.swap(false, Ordering::AcqRel) {
             return Poll::Pending;
@@ -70,7 +70,7 @@ mod tests {
             inner_waker.replace(cx.waker().clone());
             Poll::<()>::Pending
         }));
-        let task = || Arc::new(Alarm { has_rung: false.into(), task: Waker::noop().clone() });
+        let task = || Arc::new(FlagWaker { has_rung: false.into(), task: Waker::noop().clone() });
         let first = task();
         let second = task();
         let wakers = [&first, &second].map(|task| Waker::from(Arc::clone(task)));

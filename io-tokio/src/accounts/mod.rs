@@ -82,7 +82,7 @@ impl Origin {
 #[derive(Default)]
 pub(crate) struct Accounts {
     shards: [Mutex<Period>; SHARDS],
-    past: Mutex<Past>,
+    past: Mutex<PastPeriods>,
     /// Held while the past is summed up, so that others wait for that without a thread.
     pub(crate) summing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) limiter: Mutex<Limiter>,
@@ -91,7 +91,7 @@ pub(crate) struct Accounts {
 
 /// Periods with their beginnings, the oldest first.
 #[derive(Default)]
-struct Past {
+struct PastPeriods {
     minutes: VecDeque<(Time, Period)>,
     slices: [(Time, Period); 2],
 }
@@ -126,7 +126,7 @@ impl Accounts {
         past.minutes.retain(|(since, _)| now.since(*since) < HOUR + MINUTE);
     }
 
-    fn collect(&self, past: &mut Past) {
+    fn collect(&self, past: &mut PastPeriods) {
         for shard in &self.shards {
             let counted = std::mem::take(&mut *shard.lock());
             past.slices[1].1.add(&counted);

@@ -11,6 +11,7 @@
 //! - Every write to a folder asks the disk budget.
 
 mod bucket;
+mod change_queue;
 mod control;
 mod envelope;
 mod host;
@@ -23,7 +24,6 @@ pub mod restore;
 pub(crate) mod restore;
 mod service;
 mod store;
-mod tap;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(crate) use control::Control;
 pub use envelope::{Key, open, seal};
 pub(crate) use host::{Addresses, Host};
 pub use location::Location;
-pub(crate) use service::{Running, Service};
+pub(crate) use service::{RunningBackup, Service};
 
 /// The values of `--backup-url` and the flags beside it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,8 @@
 //! Runs the backup's machine on a thread, and its jobs on three more.
 //!
-//! A job that panics has failed, and is tried again. A panic of the machine ends the member: a new
-//! machine in the same term would take the old one's heartbeats for those of a copied cluster.
+//! A job that panics has failed, and is tried again. A panic of the state machine ends the member:
+//! a new machine in the same term would take the old one's heartbeats for those of a copied
+//! cluster.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,11 +21,11 @@ use quorate_core::{Machine as _, Request, lifecycle};
 use tokio::runtime::Handle;
 use tracing::{error, info, warn};
 
-use super::tap::Tap;
+use super::change_queue::ChangeQueue;
 use super::{BackupSettings, Control, Host, Key, Location, ObjectBucket, now_ms};
 use crate::background;
 use crate::clock::Clock;
-use crate::disk::budget::Claim;
+use crate::disk::budget::SpaceClaim;
 use crate::driver::{BackupFeed, CoreHandle};
 use crate::logging::LastLogged;
 use crate::metrics::Metrics;
@@ -45,7 +46,7 @@ const WORKERS: [(&str, i32); 3] =
 
 /// A message to the backup's thread.
 pub(super) enum Message {
-    News,
+    ChangesQueued,
     Done(Box<Done>),
     Stop,
 }
@@ -56,14 +57,14 @@ pub(crate) struct Service {
     bucket: ObjectBucket,
     backlog: ObjectBucket,
     folder: PathBuf,
-    tap: Tap,
+    queue: ChangeQueue,
     control: Control,
     sender: Sender<Message>,
     inbox: Receiver<Message>,
 }
 
 /// A backup that runs. Dropping it uploads or saves the last changes, and ends its threads.
-pub(crate) struct Running {
+pub(crate) struct RunningBackup {
     sender: Sender<Message>,
     thread: Option<JoinHandle<()>>,
 }
@@ -88,15 +89,15 @@ impl Service {
         let settings =
             Settings { key, retention, segment_bytes: SEGMENT_BYTES, seed: rand::random() };
         let (sender, inbox) = mpsc::channel();
-        let tap = Tap::new(sender.clone());
+        let queue = ChangeQueue::new(sender.clone());
         let control = control.clone();
-        Ok(Self { settings, bucket, backlog, folder, tap, control, sender, inbox })
+        Ok(Self { settings, bucket, backlog, folder, queue, control, sender, inbox })
     }
 
     /// The queue for the state's changes.
     pub(crate) fn feed(&self) -> BackupFeed {
-        let tap = self.tap.clone();
-        Box::new(move |changes, leads| tap.give(changes, leads))
+        let queue = self.queue.clone();
+        Box::new(move |changes, leads| queue.push(changes, leads))
     }
 
     /// Starts the threads.
@@ -107,7 +108,7 @@ impl Service {
         metrics: Arc<Metrics>,
         runtime: &Handle,
         end_member: impl FnOnce() + Send + 'static,
-    ) -> io::Result<Running> {
+    ) -> io::Result<RunningBackup> {
         let workers = WORKERS.into_iter().map(|(name, niceness)| {
             let (jobs, inbox) = mpsc::channel::<Job>();
             let bucket = self.bucket.clone();
@@ -148,11 +149,11 @@ impl Service {
                 end_member();
             }
         })?;
-        Ok(Running { sender, thread: Some(thread) })
+        Ok(RunningBackup { sender, thread: Some(thread) })
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningBackup {
     fn drop(&mut self) {
         self.sender.send(Message::Stop).ok();
         self.thread.take().map(JoinHandle::join);
@@ -188,7 +189,7 @@ impl Driver {
             ];
             let timeout = own.into_iter().chain(timers).flatten().min().unwrap_or(Duration::MAX);
             match self.service.inbox.recv_timeout(timeout) {
-                Ok(Message::News) => take_at = Some(Instant::now() + GATHER),
+                Ok(Message::ChangesQueued) => take_at = Some(Instant::now() + GATHER),
                 Ok(Message::Done(done)) => {
                     self.handle(Input::Done(*done));
                     self.check_space();
@@ -234,10 +235,10 @@ impl Driver {
         }
     }
 
-    /// Passes the time of day and the state's news on. Returns the time.
+    /// Passes the time of day and the queued changes on. Returns the time.
     fn take_news(&mut self) -> Time {
         // The clock is read last, so that no change is later.
-        let (changes, leads) = self.service.tap.take();
+        let (changes, leads) = self.service.queue.take();
         let now = self.clock.now();
         self.leads = leads.is_some();
         if self.leads {
@@ -255,7 +256,9 @@ impl Driver {
 
     fn check_space(&mut self) {
         let has_backlog = self.machine.status(self.clock.now()).backlog_bytes > 0;
-        if has_backlog && Claim::begin(Work::KeepingDiagnostics, &self.service.folder, 0).is_err() {
+        if has_backlog
+            && SpaceClaim::begin(Work::KeepingDiagnostics, &self.service.folder, 0).is_err()
+        {
             self.handle(Input::NoSpace);
         }
     }
@@ -323,7 +326,7 @@ impl Driver {
         let user = request.header.take().unwrap_or_default().username.into();
         let who = AuthInfo { user, revision: 0 };
         let request = Request::Auth(request.into());
-        // The machine asks again if this fails.
+        // The state machine asks again if this fails.
         self.runtime.spawn(async move { core.request(Ok(who), request).await });
     }
 

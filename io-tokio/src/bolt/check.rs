@@ -18,7 +18,7 @@ const EVERY_KEY: Bounds<'_> = Bounds { from: &[], until: None };
 /// Returns all buckets by name, and reads only the pages that list them.
 #[cfg(feature = "internal")]
 pub(super) fn list_buckets(file: &BoltFile) -> Result<Vec<(Bytes, Root)>, StorageFault> {
-    Check { file, used: Used::new(file.meta.pages) }.buckets()
+    Check { file, used: UsedPages::new(file.meta.pages) }.buckets()
 }
 
 /// Reads every page in use, and returns all buckets by name. Each page must be complete, of the
@@ -26,7 +26,7 @@ pub(super) fn list_buckets(file: &BoltFile) -> Result<Vec<(Bytes, Root)>, Storag
 /// in bbolt's own check, pages without references count as free, since the list of free pages is
 /// not stored.
 pub(super) fn check(file: &BoltFile) -> Result<Vec<(Bytes, Root)>, StorageFault> {
-    let mut check = Check { file, used: Used::new(file.meta.pages) };
+    let mut check = Check { file, used: UsedPages::new(file.meta.pages) };
     if let Some(freelist) = file.meta.freelist {
         check.take(freelist)?;
     }
@@ -46,11 +46,11 @@ pub(super) fn check(file: &BoltFile) -> Result<Vec<(Bytes, Root)>, StorageFault>
 }
 
 /// Called for each leaf page.
-type VisitLeaf<'a> = dyn FnMut(&Page) -> Result<(), &'static str> + 'a;
+type LeafVisitor<'a> = dyn FnMut(&Page) -> Result<(), &'static str> + 'a;
 
 struct Check<'a> {
     file: &'a BoltFile,
-    used: Used,
+    used: UsedPages,
 }
 
 impl Check<'_> {
@@ -74,7 +74,7 @@ impl Check<'_> {
         id: u64,
         levels: usize,
         bounds: Bounds<'_>,
-        visit: &mut VisitLeaf<'_>,
+        visit: &mut LeafVisitor<'_>,
     ) -> Result<(), StorageFault> {
         self.take(id)?;
         let page = self.file.page(id, levels)?;
@@ -127,9 +127,9 @@ fn check_rows(leaf: &Page) -> Result<(), &'static str> {
 }
 
 /// A bit for each page that is used.
-struct Used(Vec<u64>);
+struct UsedPages(Vec<u64>);
 
-impl Used {
+impl UsedPages {
     fn new(pages: u64) -> Self {
         Self(vec![0; (pages / 64 + 1) as usize])
     }

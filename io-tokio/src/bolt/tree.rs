@@ -24,23 +24,23 @@ pub(super) struct Pages {
 
 /// A page being filled.
 #[derive(Debug, Default)]
-struct Draft {
-    elements: Vec<Head>,
+struct PageBuilder {
+    elements: Vec<ElementHeader>,
     /// Keys and values.
     data: Vec<u8>,
 }
 
 #[derive(Debug)]
-struct Head {
+struct ElementHeader {
     /// The flags in a leaf, the child's page in a branch.
     tag: u64,
     key_bytes: usize,
     value_bytes: usize,
 }
 
-impl Draft {
+impl PageBuilder {
     fn push(&mut self, tag: u64, key: &[u8], value: &[u8]) {
-        self.elements.push(Head { tag, key_bytes: key.len(), value_bytes: value.len() });
+        self.elements.push(ElementHeader { tag, key_bytes: key.len(), value_bytes: value.len() });
         self.data.extend_from_slice(key);
         self.data.extend_from_slice(value);
     }
@@ -97,7 +97,7 @@ impl Draft {
 
 impl Pages {
     /// Writes a page with its overflow; returns its number.
-    fn put(&mut self, draft: &Draft, kind: PageKind) -> u64 {
+    fn put(&mut self, draft: &PageBuilder, kind: PageKind) -> u64 {
         let id = self.next;
         let start = self.out.len();
         let pages = draft.bytes().div_ceil(PAGE_BYTES);
@@ -111,12 +111,12 @@ impl Pages {
 /// A bucket being written: the current page of each level, starting with the leaves.
 #[derive(Debug)]
 pub(super) struct Tree {
-    levels: Vec<Draft>,
+    levels: Vec<PageBuilder>,
 }
 
 impl Default for Tree {
     fn default() -> Self {
-        Self { levels: vec![Draft::default()] }
+        Self { levels: vec![PageBuilder::default()] }
     }
 }
 
@@ -138,7 +138,7 @@ impl Tree {
     fn close(&mut self, level: usize, pages: &mut Pages) {
         let (key, id) = self.put(level, pages);
         if self.levels.len() == level + 1 {
-            self.levels.push(Draft::default());
+            self.levels.push(PageBuilder::default());
         }
         let above = &mut self.levels[level + 1];
         if above.elements.len() > CHILDREN_MIN && !above.fits(&key, &[]) {

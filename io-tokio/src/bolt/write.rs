@@ -28,7 +28,7 @@ const UNDECIDED: &str = "3.0.0";
 
 /// An iterator over the bytes of a database, in pieces. Reading rows blocks.
 pub struct BoltSnapshot {
-    pass: Pass,
+    pass: RowPass,
     bytes: u64,
     is_done: bool,
 }
@@ -47,7 +47,7 @@ impl BoltSnapshot {
 
     /// Prepares a database with exactly these rows.
     pub(crate) fn of(rows: Arc<dyn StateRead>) -> Result<Self, StorageFault> {
-        let mut measuring = Pass::new(Arc::clone(&rows));
+        let mut measuring = RowPass::new(Arc::clone(&rows));
         let root = loop {
             if let Some(root) = measuring.step()? {
                 break root;
@@ -55,7 +55,7 @@ impl BoltSnapshot {
             measuring.pages.out.clear();
         };
         let pages = measuring.pages.next;
-        let mut pass = Pass::new(rows);
+        let mut pass = RowPass::new(rows);
         for id in [0, 1] {
             let page_bytes = PAGE_BYTES as u64;
             let meta = Meta { page_bytes, root, freelist: None, pages, txid: TXID - id };
@@ -88,7 +88,7 @@ impl BoltSnapshot {
     /// Memory used for output.
     #[cfg(test)]
     pub(super) fn bytes_held(&self) -> usize {
-        let Pass { tree, buckets, pages, .. } = &self.pass;
+        let RowPass { tree, buckets, pages, .. } = &self.pass;
         tree.bytes_held() + buckets.bytes_held() + pages.out.capacity()
     }
 
@@ -143,7 +143,7 @@ pub(crate) fn as_saved(rows: &Arc<dyn StateRead>) -> Result<Overlay, StorageFaul
 }
 
 /// One pass over all rows.
-struct Pass {
+struct RowPass {
     rows: Arc<dyn StateRead>,
     /// Index of the table being read.
     table: usize,
@@ -155,7 +155,7 @@ struct Pass {
     pages: Pages,
 }
 
-impl Pass {
+impl RowPass {
     fn new(rows: Arc<dyn StateRead>) -> Self {
         let pages = Pages { next: PAGES_FIRST, out: BytesMut::new() };
         let tree = Tree::default();

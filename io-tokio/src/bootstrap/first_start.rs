@@ -33,7 +33,7 @@ pub(crate) struct Network<'a> {
 }
 
 impl Network<'_> {
-    /// Serves the peer ports until the machine has decided.
+    /// Serves the peer ports until the state machine has decided.
     async fn decide(
         self,
         settings: &Settings,
@@ -88,7 +88,7 @@ pub(crate) async fn first_start(
     network.decide(&settings, lifecycle, None).await
 }
 
-/// The machine's flags, for the cluster that the settings name.
+/// The state machine's flags, for the cluster that the settings name.
 pub(super) fn flags(settings: &Settings, named: Bootstrap) -> Flags {
     let Bootstrap { member, cluster, peers, .. } = named;
     let is_new = settings.is_new_cluster;
@@ -96,7 +96,7 @@ pub(super) fn flags(settings: &Settings, named: Bootstrap) -> Flags {
     Flags { cluster, member, peers, is_new, election_timeout }
 }
 
-/// Runs the machine until it has decided.
+/// Runs the state machine until it has decided.
 pub(super) async fn decide(
     settings: &Settings,
     lifecycle: &Arc<SharedLifecycle>,

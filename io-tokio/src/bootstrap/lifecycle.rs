@@ -1,5 +1,5 @@
 //! Drives the core's [`Lifecycle`](quorate_core::lifecycle::Lifecycle): its timer, its questions
-//! and its log lines. `first_start` and `lost` execute the outputs of their phases.
+//! and its log lines. `first_start` and `lifecycle_runner` execute the outputs of their phases.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use crate::driver::DriverLog;
 use crate::transport::Dialer;
 use crate::transport::peers::{SharedLifecycle, profiles};
 
-/// Longest time in which the machine gets no new view.
+/// Longest time in which the state machine gets no new view.
 const VIEW_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The machine, and its work that is under way.
+/// The state machine, and its work that is under way.
 pub(crate) struct LifecycleTask {
     pub(super) lifecycle: Arc<SharedLifecycle>,
     dialer: Dialer,
@@ -38,7 +38,7 @@ impl LifecycleTask {
         }
     }
 
-    /// Tells the machine if the replica finds that its history has lost.
+    /// Tells the state machine if the replica finds that its history has lost.
     pub(crate) fn stop_when_outvoted(&self, notes: Arc<DriverLog>) {
         self.pending.push(notes.outvoted().map(|leader| Input::Outvoted { leader }).boxed());
     }
@@ -66,7 +66,7 @@ impl LifecycleTask {
         }
     }
 
-    /// Waits until the machine may have something to do. Returns its input, if there is one.
+    /// Waits until the state machine may have something to do. Returns its input, if there is one.
     pub(super) async fn wait(&mut self) -> Option<Input> {
         let rest = self.lifecycle.clock.until(self.lifecycle.lock().poll_timeout());
         tokio::select! {
@@ -77,7 +77,7 @@ impl LifecycleTask {
         }
     }
 
-    /// Gives the machine the input and the time.
+    /// Gives the state machine the input and the time.
     pub(super) fn turn(&self, input: Option<Input>) {
         input.into_iter().for_each(|input| self.lifecycle.handle(input));
         self.lifecycle.with(|lifecycle, now| lifecycle.handle_timeout(now));

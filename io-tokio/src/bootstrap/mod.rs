@@ -8,14 +8,15 @@
 //!
 //! Other ways to start:
 //! - `first_start`: lets the core decide between founding and joining, with `questions` to peers.
-//! - `lifecycle`: drives the core's machine for that, and for `lost`.
+//! - `lifecycle`: drives the core's state machine for that, and for `lifecycle_runner`.
 //! - `restorer`: reads the backup meanwhile, if the core asks for that.
 //! - `join`: finds the members that run etcd.
 //! - `discovery`: finds the other members at a discovery service, if the flags name none.
 //! - `srv`: finds them in DNS.
 //! - `force_new_cluster`: makes one member the whole cluster after the others are lost.
 //! - `replay`: applies a stopped member's log, for tools and for `force_new_cluster`.
-//! - `lost`: lets the core check, while a member runs, whether it has its cluster's data.
+//! - `lifecycle_runner`: lets the core check, while a member runs, whether it has its cluster's
+//!   data.
 //!
 //! See etcd v3.7.1 `server/etcdserver/bootstrap.go`, `server/config/config.go`
 
@@ -30,7 +31,7 @@ mod first_start;
 pub mod force_new_cluster;
 mod join;
 mod lifecycle;
-pub mod lost;
+pub mod lifecycle_runner;
 mod questions;
 pub mod replay;
 mod restorer;
@@ -167,7 +168,7 @@ impl Bootstrap {
     }
 }
 
-/// The machine of a process that begins, with the record of its directory if there is one.
+/// The state machine of a process that begins, with the record of its directory if there is one.
 pub(crate) fn new_lifecycle(settings: &Settings, stored: Option<Identity>) -> Arc<SharedLifecycle> {
     let mut autopilot = settings.autopilot.clone();
     // A member without --join needs these, too.

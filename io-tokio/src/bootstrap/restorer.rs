@@ -1,4 +1,5 @@
-//! Runs the attempts of `--restore-from` on another thread, so that the machine keeps answering.
+//! Runs the attempts of `--restore-from` on another thread, so that the state machine keeps
+//! answering.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

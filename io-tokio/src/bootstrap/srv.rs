@@ -51,7 +51,10 @@ pub(super) async fn members(
 fn name<'a>(settings: &Settings, urls: impl Iterator<Item = &'a Url>) -> Vec<String> {
     let own = |url: &Url| {
         let at = resolve(url);
-        settings.advertise_peer.iter().find(|own| *own == url || at.is_some() && resolve(own) == at)
+        settings
+            .advertise_peer
+            .iter()
+            .find(|own| *own == url || (at.is_some() && resolve(own) == at))
     };
     let mut others = 0..;
     let named = urls.filter_map(|url| match own(url) {

@@ -21,7 +21,7 @@ enum ValueKind {
 
 /// The effect of a flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+enum FlagEffect {
     /// It is ignored, for this reason.
     Without(&'static str),
     /// Any value but the default is an error, for this reason.
@@ -36,26 +36,26 @@ pub(super) struct Accepted {
     /// Its default value.
     pub(super) default: &'static str,
     kind: ValueKind,
-    verdict: Verdict,
+    verdict: FlagEffect,
 }
 
+use FlagEffect::{Not, Without};
 use ValueKind::{Any, Bool, Duration, Fallback, Text, Unsigned, V2, Whole};
-use Verdict::{Not, Without};
 
 const fn flag(
     name: &'static str,
     kind: ValueKind,
     default: &'static str,
-    verdict: Verdict,
+    verdict: FlagEffect,
 ) -> Accepted {
     Accepted { name, default, kind, verdict }
 }
 
-const NOT_BBOLT: Verdict = Without("the store is not bbolt and batches writes itself");
-const NOT_FILES: Verdict =
+const NOT_BBOLT: FlagEffect = Without("the store is not bbolt and batches writes itself");
+const NOT_FILES: FlagEffect =
     Without("old snapshots and log segments are deleted as soon as they are unused");
-const OWN_PACE: Verdict = Without("compaction runs in slices of less than a millisecond");
-const LEGACY: Verdict = Without("etcd ignores it too");
+const OWN_PACE: FlagEffect = Without("compaction runs in slices of less than a millisecond");
+const LEGACY: FlagEffect = Without("etcd ignores it too");
 /// All such flags, in the order of etcd's help.
 pub(super) const ACCEPTED: &[Accepted] = &[
     flag("max-snapshots", Unsigned, "5", NOT_FILES),

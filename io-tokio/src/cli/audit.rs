@@ -36,7 +36,8 @@ fn parse_output(word: &str) -> Result<LogOutput, CliError> {
     }
     let is_stream = |word: &str| !matches!(LogOutput::parse(word.trim()), LogOutput::File(_));
     let is_switch = ["true", "false", "yes", "no", "on", "off"].contains(&word);
-    if is_switch || word.starts_with('-') || word.contains(',') && word.split(',').any(is_stream) {
+    if is_switch || word.starts_with('-') || (word.contains(',') && word.split(',').any(is_stream))
+    {
         return Err(CliError::settings(format!(
             "invalid --audit-log {word:?}; set one file, or stdout, or stderr"
         )));

@@ -16,7 +16,7 @@
 use std::path::Path;
 
 use super::outdated::Outdated;
-use super::parse::{CliError, Named};
+use super::parse::{CliError, KnownFlag};
 use super::written_lists::{Source, WrittenList};
 use super::yaml::{self, Map, Value};
 
@@ -95,7 +95,7 @@ const UNSET: [(&str, &str); 2] =
 /// A parsed file: flags with their values, and a warning for each key without effect.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Content {
-    pub(super) words: Vec<(Named, String)>,
+    pub(super) words: Vec<(KnownFlag, String)>,
     pub(super) lists: Vec<WrittenList>,
     pub(super) warnings: Vec<String>,
     pub(super) outdated: Vec<Outdated>,
@@ -164,7 +164,7 @@ impl Content {
 
     /// Notes the value if it is for a list that must be used whole.
     fn note_list(&mut self, key: &str, value: &Value) {
-        let Some(flag) = Named::find(&key.to_ascii_lowercase()) else { return };
+        let Some(flag) = KnownFlag::find(&key.to_ascii_lowercase()) else { return };
         let text = word(flag, value).filter(|_| !value.is_null()).unwrap_or_default();
         let Some(written) = WrittenList::new(flag.name(), Source::File, &text) else { return };
         if !self.lists.contains(&written) {
@@ -177,7 +177,7 @@ impl Content {
     }
 
     fn take_flag(&mut self, place: &str, name: &str, value: &Value) -> Result<(), String> {
-        let Some(flag) = Named::find(name).filter(|_| !NOT_KEYS.contains(&name)) else {
+        let Some(flag) = KnownFlag::find(name).filter(|_| !NOT_KEYS.contains(&name)) else {
             // Nobody would miss the lines until an auditor asks for them.
             if name.starts_with("audit") {
                 return Err(format!(
@@ -192,7 +192,7 @@ impl Content {
         if place.eq_ignore_ascii_case(name) && !value.is_null() && is_ignored_by_etcd(name) {
             self.only_ours.push(place.to_owned());
         }
-        if matches!(flag, Named::Accepted(flag) if !flag.is_key()) {
+        if matches!(flag, KnownFlag::Accepted(flag) if !flag.is_key()) {
             self.warnings.push(format!("{place} has no effect in a configuration file: ignored"));
             return Ok(());
         }
@@ -233,7 +233,7 @@ fn nanoseconds(value: &Value) -> Option<String> {
 }
 
 /// Writes a value as the command line does. Text stays as it was typed.
-fn word(flag: Named, value: &Value) -> Option<String> {
+fn word(flag: KnownFlag, value: &Value) -> Option<String> {
     match value {
         Value::Plain(text) if flag.is_number() => {
             yaml::decimal(text).or_else(|| Some(text.clone()))

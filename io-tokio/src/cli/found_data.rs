@@ -106,7 +106,7 @@ fn find_default(flags: &Flags) -> Option<PathBuf> {
     let default = PathBuf::from(Called::Etcd.data_dir(&flags.name));
     let own = member_id(&list(&flags.initial_advertise_peer_urls), &flags.initial_cluster_token);
     let is_own = || read_identity(&default.join("member/wal")).is_ok_and(|it| it.member == own);
-    let is_meant = default.join("member.etcd").exists() || is_from_etcd(&default) && is_own();
+    let is_meant = default.join("member.etcd").exists() || (is_from_etcd(&default) && is_own());
     is_meant.then_some(default)
 }
 

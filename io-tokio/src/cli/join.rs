@@ -21,10 +21,10 @@ const ADDRESSES_MAX: usize = 32;
 const SHARED_NAME_VOTERS: usize = 3;
 
 /// A host and a port.
-type Place = (String, u16);
+type HostPort = (String, u16);
 
 /// What a machine knows about itself and about names.
-struct Machine<'a> {
+struct LocalHost<'a> {
     hostname: String,
     resolve: &'a dyn Fn(&str) -> Vec<IpAddr>,
     /// The own address from which that one is reached.
@@ -46,7 +46,7 @@ pub(super) fn complete(
     let resolve =
         |host: &str| known.get(host).cloned().unwrap_or_else(|| resolver::addresses_of(host));
     let hostname = dns_lookup::get_hostname().unwrap_or_default();
-    let machine = Machine { hostname, resolve: &resolve, source: &source };
+    let machine = LocalHost { hostname, resolve: &resolve, source: &source };
     let (mut flags, settings) =
         machine.complete(flags.clone(), called).map_err(CliError::settings)?;
     if !flags.secret_file.is_empty() && flags.cert_file.is_empty() {
@@ -87,7 +87,7 @@ fn source(to: IpAddr) -> Option<IpAddr> {
     socket.connect((to, PEER_PORT)).and_then(|()| socket.local_addr()).ok().map(|it| it.ip())
 }
 
-impl Machine<'_> {
+impl LocalHost<'_> {
     fn complete(
         &self,
         mut flags: Flags,
@@ -104,7 +104,7 @@ impl Machine<'_> {
             }
             return Ok((flags, settings));
         };
-        let listed: Vec<Place> = addresses.iter().filter_map(place_of).collect();
+        let listed: Vec<HostPort> = addresses.iter().filter_map(place_of).collect();
         let own = self.find_own(&flags, &listed)?;
         set_urls(&mut flags, first.is_secure, &own);
         // The name may change with the address, and the data must still be found.
@@ -158,7 +158,7 @@ impl Machine<'_> {
     }
 
     /// The place at which other members reach this one.
-    fn find_own(&self, flags: &Flags, listed: &[Place]) -> Result<Place, String> {
+    fn find_own(&self, flags: &Flags, listed: &[HostPort]) -> Result<HostPort, String> {
         const FLAG: &str = "initial-advertise-peer-urls";
         if flags.is_given(FLAG) {
             let url = Url::parse(&flags.initial_advertise_peer_urls).ok();
@@ -171,7 +171,7 @@ impl Machine<'_> {
         let bound = given_place(flags, "listen-peer-urls", &flags.listen_peer_urls);
         let port = bound.as_ref().map(|it| it.1);
         let bound = bound.filter(|it| !is_any(&it.0));
-        let is_own = |place: &&Place| {
+        let is_own = |place: &&HostPort| {
             let host = &place.0;
             let ips = (self.resolve)(&place.0);
             let is_local = |ip: &IpAddr| match &bound {
@@ -203,7 +203,7 @@ impl Machine<'_> {
         }
     }
 
-    fn name_at(&self, own: &Place) -> String {
+    fn name_at(&self, own: &HostPort) -> String {
         let place = url_at(false, &own.0, own.1).place;
         match () {
             () if place.is_local() || own.1 != PEER_PORT => place.to_string(),
@@ -264,7 +264,7 @@ fn addresses(flags: &Flags) -> Result<Vec<Url>, String> {
             Err(_) => format!("{rest}:{PEER_PORT}"),
         };
         let url = Url::parse(&format!("{scheme}://{place}")).ok();
-        let is_usable = |(host, port): Place| {
+        let is_usable = |(host, port): HostPort| {
             // In `--join $UNSET --console`, the next flag is the value.
             let is_flag = host.starts_with('-') || host.contains('=');
             !is_any(&host) && !is_flag && port != 0
@@ -285,7 +285,7 @@ fn addresses(flags: &Flags) -> Result<Vec<Url>, String> {
 }
 
 /// Sets the URLs that are not given. Clients have the port below that of peers.
-fn set_urls(flags: &mut Flags, is_secure: bool, (host, port): &Place) {
+fn set_urls(flags: &mut Flags, is_secure: bool, (host, port): &HostPort) {
     let has_tls = !flags.secret_file.is_empty() || !flags.cert_file.is_empty() || flags.auto_tls;
     let given = |flag, text: &str| given_url(flags, flag, text);
     let peer = given("initial-advertise-peer-urls", &flags.initial_advertise_peer_urls)
@@ -321,7 +321,7 @@ fn given_url(flags: &Flags, flag: &str, text: &str) -> Option<Url> {
     urls.into_iter().min_by_key(|url| url.place.is_local())
 }
 
-fn given_place(flags: &Flags, flag: &str, text: &str) -> Option<Place> {
+fn given_place(flags: &Flags, flag: &str, text: &str) -> Option<HostPort> {
     place_of(&given_url(flags, flag, text)?)
 }
 
@@ -329,7 +329,7 @@ fn url_at(is_secure: bool, host: &str, port: u16) -> Url {
     Url { is_secure, ..Url::http(host, port) }
 }
 
-pub(super) fn place_of(url: &Url) -> Option<Place> {
+pub(super) fn place_of(url: &Url) -> Option<HostPort> {
     match &url.place {
         Address::Port { host, port } => Some((host.clone(), *port)),
         Address::File(_) => None,
@@ -365,7 +365,7 @@ mod tests {
             ips.split(' ').filter_map(|ip| ip.parse().ok()).collect()
         };
         let source = |_| "10.0.0.2".parse().ok();
-        let machine = Machine { hostname: "b".to_owned(), resolve: &resolve, source: &source };
+        let machine = LocalHost { hostname: "b".to_owned(), resolve: &resolve, source: &source };
         let (flags, it) = machine.complete(Flags::clone(&flags), Called::Quorate)?;
         assert_eq!(flags.data_dir, "default.quorate");
         Ok(format!("{} {} {} {}", it.initial_voters, it.name, it.url, flags.listen_client_urls))

@@ -6,7 +6,7 @@
 // The tools use the public function.
 #![cfg_attr(not(feature = "internal"), allow(unreachable_pub))]
 
-use super::parse::Named;
+use super::parse::KnownFlag;
 use super::yaml;
 
 /// The numbers in the table of flags that etcd has, too.
@@ -38,7 +38,7 @@ fn has_thousands_point(word: &str) -> bool {
 }
 
 /// Returns the warning for a misleading number. The error says what was expected.
-pub(super) fn check(flag: Named, word: &str) -> Result<Option<String>, &'static str> {
+pub(super) fn check(flag: KnownFlag, word: &str) -> Result<Option<String>, &'static str> {
     let expected = match word {
         _ if !flag.is_number() => return Ok(None),
         _ if is_misread_as_octal(word) => "a number without a leading zero, which makes it octal",
@@ -46,7 +46,7 @@ pub(super) fn check(flag: Named, word: &str) -> Result<Option<String>, &'static 
         _ => return Ok(None),
     };
     let name = flag.name();
-    if matches!(flag, Named::Own(_)) && !SHARED_WITH_ETCD.contains(&name) {
+    if matches!(flag, KnownFlag::Own(_)) && !SHARED_WITH_ETCD.contains(&name) {
         return Err(expected);
     }
     let warning = |read| format!("--{name} {word} means {read}, as in etcd; write {expected}");

@@ -1,6 +1,6 @@
 //! The flags of etcd 3.3 to 3.6 that etcd 3.7 no longer has, and what replaces each.
 
-use super::parse::Named;
+use super::parse::KnownFlag;
 
 /// Flags whose names began with `experimental-`, and their feature gates.
 const GATES: [(&str, &str); 7] = [
@@ -71,7 +71,7 @@ fn advise(flag: &str) -> Option<String> {
             "replace it by --feature-gates={gate}=true, or remove it if it is false"
         ));
     }
-    Named::find(rest).map(|successor| format!("rename it to --{}", successor.name()))
+    KnownFlag::find(rest).map(|successor| format!("rename it to --{}", successor.name()))
 }
 
 #[cfg(test)]
@@ -84,7 +84,7 @@ mod tests {
     fn each_gate_exists_and_no_outdated_flag_does() {
         let gates = GATES.map(|(_, gate)| format!("{gate}=true"));
         features(&gates.join(",")).unwrap();
-        assert!(OTHERS.iter().all(|(name, _)| Named::find(name).is_none()));
+        assert!(OTHERS.iter().all(|(name, _)| KnownFlag::find(name).is_none()));
     }
 
     #[test]

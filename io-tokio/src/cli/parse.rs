@@ -91,12 +91,12 @@ pub(super) struct ParsedFlags {
 
 /// A flag of the table, or one of etcd's that has no effect here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Named {
+pub(super) enum KnownFlag {
     Own(&'static Flag),
     Accepted(&'static accepted::Accepted),
 }
 
-impl Named {
+impl KnownFlag {
     pub(super) fn find(name: &str) -> Option<Self> {
         let own = TABLE.iter().find(|flag| flag.name == name).map(Self::Own);
         own.or_else(|| accepted::find(name).map(Self::Accepted))
@@ -137,16 +137,16 @@ impl Named {
 }
 
 impl ParsedFlags {
-    fn set(&mut self, flag: Named, word: &str) -> Result<(), &'static str> {
+    fn set(&mut self, flag: KnownFlag, word: &str) -> Result<(), &'static str> {
         self.warnings.extend(numbers::check(flag, word)?);
         match flag {
-            Named::Own(own) if flag.is_own_duration() => {
+            KnownFlag::Own(own) if flag.is_own_duration() => {
                 let duration = super::parse_duration_with_days(word);
                 let duration = duration.ok_or("a duration such as 1h30m or 7d")?;
                 self.flags.set(own, &super::show_duration(duration))?;
             }
-            Named::Own(flag) => self.flags.set(flag, word)?,
-            Named::Accepted(flag) => {
+            KnownFlag::Own(flag) => self.flags.set(flag, word)?,
+            KnownFlag::Accepted(flag) => {
                 flag.check(word)?;
                 self.accepted.insert(flag.name, word.to_owned());
             }
@@ -238,7 +238,7 @@ impl ParsedFlags {
             if name.is_empty() || name.starts_with('-') {
                 return Err(CliError::words(format!("bad flag syntax: {word}")));
             }
-            let Some(flag) = Named::find(name) else {
+            let Some(flag) = KnownFlag::find(name) else {
                 if name == "h" {
                     self.flags.help = true;
                     return Ok(());
@@ -284,9 +284,9 @@ impl ParsedFlags {
         &mut self,
         environment: impl IntoIterator<Item = (String, String)>,
     ) -> Result<(), CliError> {
-        let own = TABLE.iter().map(|flag| (flag.variable(), Named::Own(flag)));
-        let accepted = ACCEPTED.iter().map(|flag| (variable(flag.name), Named::Accepted(flag)));
-        let by_variable: BTreeMap<String, Named> = own.chain(accepted).collect();
+        let own = TABLE.iter().map(|flag| (flag.variable(), KnownFlag::Own(flag)));
+        let accepted = ACCEPTED.iter().map(|flag| (variable(flag.name), KnownFlag::Accepted(flag)));
+        let by_variable: BTreeMap<String, KnownFlag> = own.chain(accepted).collect();
         let given: BTreeMap<String, String> = environment
             .into_iter()
             .filter(|(name, value)| name.starts_with("ETCD_") && !value.is_empty())
@@ -320,10 +320,10 @@ impl ParsedFlags {
         Ok(())
     }
 
-    fn is_given(&self, flag: Named) -> bool {
+    fn is_given(&self, flag: KnownFlag) -> bool {
         match flag {
-            Named::Own(flag) => self.flags.is_given(flag.name),
-            Named::Accepted(flag) => self.accepted.contains_key(flag.name),
+            KnownFlag::Own(flag) => self.flags.is_given(flag.name),
+            KnownFlag::Accepted(flag) => self.accepted.contains_key(flag.name),
         }
     }
 }

@@ -18,23 +18,23 @@ const LIFETIME_MIN: Duration = Duration::from_secs(10);
 
 /// The certificates that come from the secret: of each side that has no other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct FromSecret {
+pub(crate) struct SecretCertificates {
     pub(crate) client: Option<Derived>,
     pub(crate) peer: Option<Derived>,
 }
 
 /// TLS settings of connections with clients and with other members.
-pub(super) struct Secured {
+pub(super) struct TlsSettings {
     pub(super) client: Security,
     pub(super) peer: Security,
-    pub(super) from_secret: FromSecret,
+    pub(super) from_secret: SecretCertificates,
     /// Warnings about settings that are valid, but may be mistakes.
     pub(super) remarks: Vec<String>,
 }
 
 /// The URLs that this member listens on.
 #[derive(Default)]
-pub(super) struct Listening {
+pub(super) struct ListenUrls {
     pub(super) client: Vec<Url>,
     pub(super) client_http: Vec<Url>,
     pub(super) peer: Vec<Url>,
@@ -45,14 +45,14 @@ pub(super) struct Listening {
 pub(super) fn secure(
     flags: &Flags,
     data_dir: &Path,
-    listen: &Listening,
-) -> Result<Secured, CliError> {
+    listen: &ListenUrls,
+) -> Result<TlsSettings, CliError> {
     let client_urls = [listen.client.as_slice(), &listen.client_http].concat();
     let mut remarks = Vec::new();
     let protocol = protocol(flags, &mut remarks)?;
     let fixtures = data_dir.join("fixtures");
     let from_secret = from_secret(flags, listen)?;
-    let of_clients = Side {
+    let of_clients = TlsFlags {
         flags: ["cert-file", "key-file", "client-cert-file", "client-key-file"],
         files: [&flags.cert_file, &flags.key_file, &flags.client_cert_file, &flags.client_key_file],
         trusted_ca: ("trusted-ca-file", &flags.trusted_ca_file),
@@ -62,7 +62,7 @@ pub(super) fn secure(
         urls: ("listen-client-urls", &client_urls),
         has_secret: from_secret.client.is_some(),
     };
-    let of_peers = Side {
+    let of_peers = TlsFlags {
         flags: ["peer-cert-file", "peer-key-file", "peer-client-cert-file", "peer-client-key-file"],
         files: [
             &flags.peer_cert_file,
@@ -96,12 +96,12 @@ pub(super) fn secure(
         ));
     }
     remarks.extend(warn_of_open_peers(&listen.peer, &peer));
-    Ok(Secured { client, peer, from_secret, remarks })
+    Ok(TlsSettings { client, peer, from_secret, remarks })
 }
 
-fn from_secret(flags: &Flags, listen: &Listening) -> Result<FromSecret, CliError> {
+fn from_secret(flags: &Flags, listen: &ListenUrls) -> Result<SecretCertificates, CliError> {
     let Some(secret) = source(("secret-file", &flags.secret_file)) else {
-        return Ok(FromSecret::default());
+        return Ok(SecretCertificates::default());
     };
     let for_clients = flags.cert_file.is_empty();
     let for_peers = flags.peer_cert_file.is_empty();
@@ -141,7 +141,7 @@ fn from_secret(flags: &Flags, listen: &Listening) -> Result<FromSecret, CliError
     hosts.extend(list("localhost,127.0.0.1,::1"));
     let hosts = hosts.iter().filter(|it| !is_any(it)).map(|it| it.trim_end_matches('.').to_owned());
     let derived = |holder| Derived { secret: secret.clone(), holder, lifetime };
-    Ok(FromSecret {
+    Ok(SecretCertificates {
         client: for_clients.then(|| derived(Holder::ClientPort(hosts.collect()))),
         peer: for_peers.then(|| derived(Holder::Member)),
     })
@@ -219,13 +219,13 @@ pub fn secure_clients(
 ) -> Result<(Security, Vec<String>), CliError> {
     let mut flags = Flags::default();
     set(&mut flags);
-    let listen = Listening { client: vec![url.clone()], ..Listening::default() };
+    let listen = ListenUrls { client: vec![url.clone()], ..ListenUrls::default() };
     let secured = secure(&flags, data_dir, &listen)?;
     Ok((secured.client, secured.remarks))
 }
 
 /// The flags for connections with clients, or for those with members.
-struct Side<'a> {
+struct TlsFlags<'a> {
     /// Names of the flags for certificate and key, first as a server, then as a client.
     flags: [&'static str; 4],
     files: [&'a str; 4],
@@ -238,7 +238,7 @@ struct Side<'a> {
     has_secret: bool,
 }
 
-impl Side<'_> {
+impl TlsFlags<'_> {
     fn validate(
         &self,
         fixtures: &Path,

@@ -15,7 +15,7 @@ use super::discovery::{Discovery, SrvNames, check_one_source, discovery, srv_nam
 use super::features::{Feature, features};
 use super::parse::CliError;
 use super::security::{
-    FromSecret, Listening, secure, warn_of_open_clients, warn_of_ports_without_tls,
+    ListenUrls, SecretCertificates, secure, warn_of_open_clients, warn_of_ports_without_tls,
 };
 use super::table::{Flags, TABLE};
 use crate::address::{Address, Url, parse_members, parse_urls};
@@ -174,7 +174,7 @@ pub struct Settings {
     /// The settings that follow from `--join`.
     pub(crate) autopilot: Autopilot,
     /// The certificates that follow from `--secret-file`.
-    pub(crate) from_secret: FromSecret,
+    pub(crate) from_secret: SecretCertificates,
 }
 
 impl Settings {
@@ -378,8 +378,8 @@ fn advertised(flag: &str, text: &str) -> Result<Vec<Url>, CliError> {
 }
 
 /// Parses all URLs to listen on.
-fn all_listening(flags: &Flags) -> Result<Listening, CliError> {
-    Ok(Listening {
+fn all_listening(flags: &Flags) -> Result<ListenUrls, CliError> {
+    Ok(ListenUrls {
         client: listening("listen-client-urls", &flags.listen_client_urls)?,
         client_http: listening_if("listen-client-http-urls", &flags.listen_client_http_urls)?,
         peer: listening("listen-peer-urls", &flags.listen_peer_urls)?,

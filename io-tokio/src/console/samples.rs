@@ -18,7 +18,7 @@ const SAMPLES_MAX: usize = 720;
 const REFUSING_LIMITS_MAX: usize = 10;
 
 /// The figures of the cluster at one moment.
-struct Reading {
+struct ClusterFigures {
     at: Instant,
     /// A result of [`MemberPoll`].
     cluster: Value,
@@ -26,7 +26,7 @@ struct Reading {
     refusals: BTreeMap<String, u64>,
 }
 
-impl Reading {
+impl ClusterFigures {
     async fn take(members: &MemberPoll, services: &Services) -> Self {
         let at = Instant::now();
         let (cluster, refusals) = tokio::join!(members.ask_all(), refusals(members, services));
@@ -66,7 +66,7 @@ struct Sample {
 
 impl Sample {
     /// All members apply the same writes, while each one serves its own reads and watches.
-    fn between(before: &Reading, now: &Reading) -> Self {
+    fn between(before: &ClusterFigures, now: &ClusterFigures) -> Self {
         let mut sample = Self::default();
         let seconds = (now.at - before.at).as_secs_f64();
         for status in statuses(&now.cluster) {
@@ -104,10 +104,10 @@ pub(super) struct Samples(Mutex<VecDeque<(Instant, Sample)>>);
 impl Samples {
     /// Takes samples until it is dropped.
     pub(super) async fn run(&self, members: &MemberPoll, services: &Services) {
-        let mut before = Reading::take(members, services).await;
+        let mut before = ClusterFigures::take(members, services).await;
         loop {
             tokio::time::sleep_until((before.at + INTERVAL).into()).await;
-            let now = Reading::take(members, services).await;
+            let now = ClusterFigures::take(members, services).await;
             self.push(now.at, Sample::between(&before, &now)).await;
             before = now;
         }
@@ -155,9 +155,9 @@ mod tests {
         } })
     }
 
-    fn reading(at: Instant, members: &[Value], refusals: &[(&str, u64)]) -> Reading {
+    fn reading(at: Instant, members: &[Value], refusals: &[(&str, u64)]) -> ClusterFigures {
         let refusals = refusals.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect();
-        Reading { at, cluster: json!({ "members": members }), refusals }
+        ClusterFigures { at, cluster: json!({ "members": members }), refusals }
     }
 
     #[test]

@@ -27,13 +27,13 @@ const FRESH: Duration = Duration::from_secs(1);
 const LIST_BYTES_MAX: usize = 16 << 20;
 
 /// The list as JSON, or a message for the viewer.
-type Fetched = Result<Bytes, String>;
+type FetchResult = Result<Bytes, String>;
 
 /// The list of one `quorate discover`.
 pub(crate) struct ServiceList {
     url: Url,
     dialer: Dialer,
-    last: Mutex<Option<(Instant, Fetched)>>,
+    last: Mutex<Option<(Instant, FetchResult)>>,
 }
 
 impl ServiceList {
@@ -41,7 +41,7 @@ impl ServiceList {
         Self { url, dialer, last: Mutex::default() }
     }
 
-    pub(super) async fn get(&self) -> Fetched {
+    pub(super) async fn get(&self) -> FetchResult {
         let mut last = self.last.lock().await;
         if let Some((_, fetched)) = last.as_ref().filter(|(at, _)| at.elapsed() < FRESH) {
             return fetched.clone();
@@ -52,7 +52,7 @@ impl ServiceList {
         fetched
     }
 
-    async fn fetch(&self) -> Fetched {
+    async fn fetch(&self) -> FetchResult {
         let request = Request::get(PAGE).body(Empty::<Bytes>::new()).expect("the path is valid");
         let page = self.dialer.request(&self.url, request).await;
         let page = page.map_err(|reason| self.unreadable(reason))?;

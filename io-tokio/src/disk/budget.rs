@@ -52,7 +52,7 @@ pub(crate) fn observe(folder: &Path) -> Option<(u64, bool)> {
 
 /// The right to write to a folder, piece by piece. It ends when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Claim {
+pub(crate) struct SpaceClaim {
     /// `None` if the disk cannot be measured: then nothing is refused.
     id: Option<ClaimId>,
     folder: PathBuf,
@@ -60,7 +60,7 @@ pub(crate) struct Claim {
     credit: u64,
 }
 
-impl Claim {
+impl SpaceClaim {
     /// Begins work that expects to write so many bytes; 0 if it does not know.
     pub(crate) fn begin(work: Work, folder: &Path, expected: u64) -> Result<Self, NoSpace> {
         let id = measure(folder).map(|disk| budget().begin(now(), work, disk, expected));
@@ -72,6 +72,7 @@ impl Claim {
         let bytes = bytes as u64;
         if bytes > self.credit {
             let piece = bytes.max(PIECE_BYTES);
+            // Reset first, so that no credit is left if the budget refuses.
             self.credit = 0;
             if let (Some(id), Some(disk)) = (self.id, measure(&self.folder)) {
                 budget().extend(now(), id, disk, piece)?;
@@ -83,7 +84,7 @@ impl Claim {
     }
 }
 
-impl Drop for Claim {
+impl Drop for SpaceClaim {
     fn drop(&mut self) {
         if let Some(id) = self.id {
             budget().end(id);

@@ -1,4 +1,4 @@
-//! The data directory: where things are, and that nobody else is there.
+//! The data directory: its layout, and the locks that keep other processes out.
 
 use std::fs::{File, TryLockError};
 use std::io;
@@ -18,8 +18,8 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to look meanwhile.
 const LOCK_POLL: Duration = Duration::from_millis(50);
 
-/// Says whether to stop waiting for a lock, after that time.
-type GivesUp<'a> = &'a dyn Fn(Duration) -> bool;
+/// Gets the time waited for a lock so far, and returns whether to stop waiting.
+type GiveUpPredicate<'a> = &'a dyn Fn(Duration) -> bool;
 
 /// A data directory, locked for this process until it is dropped.
 #[derive(Debug)]
@@ -47,11 +47,12 @@ impl DataDir {
     pub(crate) fn open_unless(
         path: &Path,
         wal: &Path,
-        gives_up: GivesUp<'_>,
+        should_give_up: GiveUpPredicate<'_>,
     ) -> Result<Self, StorageFault> {
         unfinished::refuse(path, wal)?;
-        let this = Self::create_and_lock(path, wal, gives_up)?;
-        // A tool may have had the lock, and died.
+        let this = Self::create_and_lock(path, wal, should_give_up)?;
+        // Checked again: a tool may have held the lock during the wait, and died before it
+        // finished.
         unfinished::refuse(path, wal)?;
         unfinished::forget(wal).map(|()| this)
     }
@@ -76,23 +77,23 @@ impl DataDir {
     fn create_and_lock(
         path: &Path,
         wal: &Path,
-        gives_up: GivesUp<'_>,
+        should_give_up: GiveUpPredicate<'_>,
     ) -> Result<Self, StorageFault> {
-        refuse_etcds(path)?;
+        refuse_etcd_directory(path)?;
         refuse_second_log(path, wal)?;
         create_folder(path)?;
         let member = path.join("member");
         create_folder(&member)?;
         let own_lock = member.join("lock");
         let file = open_lock(&own_lock).map_err(|e| fault("cannot open", &own_lock, &e))?;
-        let own_lock = Some(lock(file, &own_lock, gives_up)?);
+        let own_lock = Some(lock(file, &own_lock, should_give_up)?);
         if wal == member.join("wal") {
             // Earlier releases created the log there, and a crash may have left it.
             let _ = std::fs::remove_dir_all(member.join("wal.tmp"));
         } else {
             create_folder(wal)?;
         }
-        let locks = [own_lock, lock_log(&member, wal, gives_up)?];
+        let locks = [own_lock, lock_log(&member, wal, should_give_up)?];
         // The process that created a folder may have died before it synced the name.
         sync_parent(wal)?;
         sync_folder(&member)?;
@@ -105,25 +106,25 @@ impl DataDir {
     /// it, or for ever if that is zero. Creates only the lock, and works without write access.
     pub fn open_stopped(path: &Path, wal: &Path, timeout: Duration) -> Result<Self, StorageFault> {
         unfinished::refuse(path, wal)?;
-        refuse_etcds(path)?;
+        refuse_etcd_directory(path)?;
         refuse_second_log(path, wal)?;
         let member = path.join("member");
         if !member.is_dir() {
             return Err(StorageFault::new(format!("no data directory at {}", path.display())));
         }
-        let gives_up = &|waited: Duration| !timeout.is_zero() && waited >= timeout;
+        let should_give_up = &|waited: Duration| !timeout.is_zero() && waited >= timeout;
         let own_lock = member.join("lock");
         let own_lock = match open_lock(&own_lock).or_else(|_| File::open(&own_lock)) {
-            Ok(file) => Some(lock(file, &own_lock, gives_up)?),
+            Ok(file) => Some(lock(file, &own_lock, should_give_up)?),
             // No process has used this directory.
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(fault("cannot open", &own_lock, &error)),
         };
-        let locks = [own_lock, lock_log(&member, wal, gives_up)?];
+        let locks = [own_lock, lock_log(&member, wal, should_give_up)?];
         Ok(Self { member, wal: wal.to_path_buf(), _locks: locks })
     }
 
-    /// Whether a member lives here already: its log appears complete or not at all.
+    /// Whether the directory holds a member. The log decides, because it is created atomically.
     pub fn is_initialised(&self) -> bool {
         wal::exists(&self.wal)
     }
@@ -154,8 +155,9 @@ impl DataDir {
     }
 }
 
-/// etcd's log has our format, but what it came to is in etcd's database.
-fn refuse_etcds(path: &Path) -> Result<(), StorageFault> {
+/// Refuses a directory of etcd. Its log has our format, but the applied state is in etcd's
+/// database.
+fn refuse_etcd_directory(path: &Path) -> Result<(), StorageFault> {
     let member = path.join("member");
     if !member.join("snap").join("db").exists() || member.join("store").exists() {
         return Ok(());
@@ -210,16 +212,20 @@ fn open_lock(path: &Path) -> io::Result<File> {
 fn lock_log(
     member: &Path,
     wal: &Path,
-    gives_up: GivesUp<'_>,
+    should_give_up: GiveUpPredicate<'_>,
 ) -> Result<Option<File>, StorageFault> {
     let folder = File::open(wal).ok().filter(|_| wal != member.join("wal"));
     // Not every file system can lock a folder.
     let is_supported = |it: &File| !matches!(it.try_lock(), Err(TryLockError::Error(_)));
-    folder.filter(is_supported).map(|folder| lock(folder, wal, gives_up)).transpose()
+    folder.filter(is_supported).map(|folder| lock(folder, wal, should_give_up)).transpose()
 }
 
 /// Takes the lock, and waits for it if another process has it.
-fn lock(file: File, path: &Path, gives_up: GivesUp<'_>) -> Result<File, StorageFault> {
+fn lock(
+    file: File,
+    path: &Path,
+    should_give_up: GiveUpPredicate<'_>,
+) -> Result<File, StorageFault> {
     let start = Instant::now();
     let mut has_warned = false;
     loop {
@@ -235,7 +241,7 @@ fn lock(file: File, path: &Path, gives_up: GivesUp<'_>) -> Result<File, StorageF
             Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_POLL),
             Err(TryLockError::Error(e)) => return Err(fault("cannot lock", path, &e)),
         }
-        if gives_up(start.elapsed()) {
+        if should_give_up(start.elapsed()) {
             return Err(StorageFault::new(format!(
                 "{} is held by another process; stop the server that runs here first",
                 path.display()

@@ -57,9 +57,9 @@ impl LogFaults for FailWhile {
 }
 
 #[derive(Debug)]
-struct Slow(Duration);
+struct SlowSyncs(Duration);
 
-impl LogFaults for Slow {
+impl LogFaults for SlowSyncs {
     fn before_sync(&self) -> io::Result<()> {
         std::thread::sleep(self.0);
         Ok(())
@@ -76,7 +76,9 @@ pub fn parse(value: Option<&str>) -> Result<Arc<dyn LogFaults>, String> {
     Ok(match kind {
         "hang-file" => Arc::new(HangWhile(argument.into())),
         "fail-file" => Arc::new(FailWhile(argument.into())),
-        "slow" => Arc::new(Slow(Duration::from_millis(argument.parse().map_err(|_| wrong())?))),
+        "slow" => {
+            Arc::new(SlowSyncs(Duration::from_millis(argument.parse().map_err(|_| wrong())?)))
+        }
         _ => return Err(wrong()),
     })
 }

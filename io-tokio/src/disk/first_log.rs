@@ -13,10 +13,10 @@ use quorate_core::error::StorageFault;
 use super::identity::IdentityFile;
 use super::{fault, remove_if_present, sync_folder};
 
-/// Its name. The list of segments leaves it out.
+/// The file's name. It is not taken for a segment.
 const NAME: &str = "first-log";
 
-/// Where the file is, or may be.
+/// The path of the file, which may not exist.
 #[derive(Clone, Debug)]
 pub struct FirstLog(PathBuf);
 
@@ -25,7 +25,7 @@ impl FirstLog {
         Self(wal.join(NAME))
     }
 
-    /// The identity of the same log.
+    /// The identity file in the same folder.
     pub(crate) fn identity(&self) -> IdentityFile {
         IdentityFile::beside(self.0.parent().unwrap_or(&self.0))
     }

@@ -10,7 +10,7 @@ use tracing::warn;
 
 use super::{remove_if_present, replace_file, wal};
 
-/// Where the file is, or may be.
+/// The path of the file, which may not exist.
 #[derive(Clone, Debug)]
 pub(crate) struct IdentityFile(PathBuf);
 

@@ -276,6 +276,7 @@ fn replace_file(path: &Path, content: &[u8]) -> Result<(), StorageFault> {
         let mut file = File::create(&draft)?;
         io::Write::write_all(&mut file, content)?;
         file.sync_all()?;
+        // Only after the sync: a crash could otherwise leave the new name on an empty file.
         std::fs::rename(&draft, path)
     };
     work().map_err(|error| fault("cannot write", path, &error))?;

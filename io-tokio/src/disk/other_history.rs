@@ -12,7 +12,7 @@ use super::{fault, sync_folder};
 
 const WITHOUT_ADVICE: &str = "this member has another history than its cluster; its log says more";
 
-/// Where the file is, or may be.
+/// The path of the file, which may not exist.
 #[derive(Clone)]
 pub(crate) struct OtherHistory(PathBuf);
 
@@ -24,7 +24,8 @@ impl OtherHistory {
     /// Creates the file durably.
     pub(crate) fn create(&self, advice: &str) -> Result<(), StorageFault> {
         let mut file = File::create(&self.0).map_err(|e| fault("cannot create", &self.0, &e))?;
-        // The name alone prevents a start, and a full disk mostly has room for that.
+        // A failure is ignored: even an empty file prevents a start, and a full disk usually has
+        // room for that.
         writeln!(file, "{advice}").and_then(|()| file.sync_all()).ok();
         sync_folder(self.0.parent().unwrap_or(&self.0))
     }

@@ -12,10 +12,10 @@ use std::time::Duration;
 const STEP_BYTES: u64 = 2 << 20;
 const STEP_INTERVAL: Duration = Duration::from_millis(3);
 
-/// A file that is about to be removed.
-pub(super) struct Doomed(File);
+/// A file that is held open across its removal, so that its space can be freed in steps.
+pub(super) struct FileToFree(File);
 
-impl Doomed {
+impl FileToFree {
     /// Returns `None` if the file cannot be opened. Its removal then frees it at once.
     pub(super) fn hold(path: &Path) -> Option<Self> {
         File::options().write(true).open(path).ok().map(Self)
@@ -46,9 +46,9 @@ mod tests {
         file.set_len(3 * STEP_BYTES).unwrap();
         std::fs::hard_link(&path, &link).unwrap();
         for (name, steps_left) in [(path, 3), (link, 1)] {
-            let doomed = Doomed::hold(&name).unwrap();
+            let to_free = FileToFree::hold(&name).unwrap();
             std::fs::remove_file(name).unwrap();
-            doomed.free();
+            to_free.free();
             assert_eq!(file.metadata().unwrap().len(), steps_left * STEP_BYTES);
         }
     }

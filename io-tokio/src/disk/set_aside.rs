@@ -33,6 +33,8 @@ pub(crate) fn note_removal(member: &Path, former: &FormerCluster) -> Result<(), 
 pub(crate) fn move_if_removed(root: &Path, dir: &DataDir) -> Result<Option<PathBuf>, StorageFault> {
     let Some(former) = load(dir.member())? else { return Ok(None) };
     let last = last_number(root)?;
+    // A newest folder without `member/` is from an interrupted move. It may have part of the log
+    // already, so the move goes on with the same number.
     let is_unfinished = last > 0 && !root.join(format!("{PREFIX}{last}/member")).exists();
     let name = format!("{PREFIX}{}", last + u64::from(!is_unfinished));
     let aside = root.join(&name);

@@ -104,7 +104,7 @@ impl Marker {
         let file = File::options().write(true).create_new(is_new).open(&path);
         let file = file.map_err(|error| fault("cannot open", &path, &error))?;
         let is_held = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
-        // Without a name, it belongs to a command that has just completed.
+        // A marker without links was removed after it was opened here: its command has just ended.
         if is_held || file.metadata().is_ok_and(|it| it.nlink() == 0) {
             return Err(refusal("is being written by another command; wait for its end"));
         }
@@ -113,6 +113,8 @@ impl Marker {
         if is_new && is_used() {
             return this.remove().and(Err(used()));
         }
+        // The marker must be durable before any data, or a crash could leave partial data without
+        // it.
         sync_folder(folder).map(|()| this)
     }
 

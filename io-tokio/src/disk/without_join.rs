@@ -10,7 +10,7 @@ use quorate_core::error::StorageFault;
 
 use super::{fault, sync_parent};
 
-/// Where the file is, or may be.
+/// The path of the file, which may not exist.
 #[derive(Clone, Debug)]
 pub struct WithoutJoin(PathBuf);
 

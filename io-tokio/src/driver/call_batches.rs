@@ -62,13 +62,13 @@ pub(super) enum Delivery {
 impl Delivery {
     /// Delivers the answer or frame. Answers to callers that are gone are dropped. If a stream is
     /// full or gone, returns the message that makes the state close it.
-    fn make(self) -> Option<ToState> {
+    fn deliver(self) -> Option<ToState> {
         match self {
             Self::Call(caller, answer) => drop(caller.send(answer)),
             Self::Read(caller, answer) => drop(caller.send(answer)),
             Self::Frame(stream, frames, frame) => {
                 let lost = frames.try_send(frame).is_err();
-                return lost.then_some(ToState::After(StateInput::StreamClosed { stream }));
+                return lost.then_some(ToState::FollowUp(StateInput::StreamClosed { stream }));
             }
         }
         None
@@ -76,7 +76,7 @@ impl Delivery {
 }
 
 thread_local! {
-    static HERE: RefCell<Option<ThreadBatch>> = const { RefCell::new(None) };
+    static THREAD_BATCH: RefCell<Option<ThreadBatch>> = const { RefCell::new(None) };
 }
 
 /// The batch of a thread.
@@ -88,57 +88,60 @@ struct ThreadBatch {
     waker: Waker,
 }
 
-fn with_here<T>(
+fn with_thread_batch<T>(
     queue_limits: &Arc<QueueLimits>,
     work: impl FnOnce(&mut ThreadBatch) -> T,
 ) -> Option<T> {
-    let of_core = |here: &mut Option<ThreadBatch>| {
-        here.as_mut().filter(|here| Arc::ptr_eq(&here.queue_limits, queue_limits)).map(work)
+    let of_core = |local: &mut Option<ThreadBatch>| {
+        local.as_mut().filter(|local| Arc::ptr_eq(&local.queue_limits, queue_limits)).map(work)
     };
     // On a thread that is ending, the value may be gone.
-    HERE.try_with(|here| of_core(&mut here.borrow_mut())).ok().flatten()
+    THREAD_BATCH.try_with(|local| of_core(&mut local.borrow_mut())).ok().flatten()
 }
 
 /// Returns this thread's sender for answers, if the thread batches.
 pub(super) fn thread_replies(queue_limits: &Arc<QueueLimits>) -> Option<ThreadReplies> {
-    with_here(queue_limits, |here| here.thread_replies.clone())
+    with_thread_batch(queue_limits, |local| local.thread_replies.clone())
 }
 
 /// Adds a message to this thread's batch, or returns it if the thread has no batching.
 pub(super) fn enqueue(queue_limits: &Arc<QueueLimits>, message: ToState) -> Option<ToState> {
     let mut message = Some(message);
-    with_here(queue_limits, |here| {
-        if here.batch.is_empty() {
-            here.waker.wake_by_ref();
+    with_thread_batch(queue_limits, |local| {
+        // The batching task is queued behind the tasks that are ready now, so their calls join this
+        // batch. One wake-up is enough for all of them.
+        if local.batch.is_empty() {
+            local.waker.wake_by_ref();
         }
-        here.batch.extend(message.take());
+        local.batch.extend(message.take());
     });
     message
 }
 
 /// Batches the calls of the thread it is polled on, which must be the only one of its runtime.
 /// `pass_on` takes the batches.
-pub(super) async fn keep(queue_limits: Arc<QueueLimits>, pass_on: impl Fn(Vec<ToState>)) {
+pub(super) async fn run(queue_limits: Arc<QueueLimits>, pass_on: impl Fn(Vec<ToState>)) {
     let (thread_replies, mut answers) = mpsc::unbounded_channel::<Vec<Delivery>>();
     let waker = poll_fn(|cx: &mut Context<'_>| Poll::Ready(cx.waker().clone())).await;
-    let here = ThreadBatch {
+    let local = ThreadBatch {
         queue_limits: Arc::clone(&queue_limits),
         thread_replies,
         batch: Vec::new(),
         waker,
     };
-    HERE.set(Some(here));
-    let _closing = Closing(Arc::clone(&queue_limits));
+    THREAD_BATCH.set(Some(local));
+    let _guard = BatchingGuard(Arc::clone(&queue_limits));
     poll_fn(|cx| {
         while let Poll::Ready(Some(batch)) = answers.poll_recv(cx) {
-            let back: Vec<ToState> = batch.into_iter().filter_map(Delivery::make).collect();
-            if !back.is_empty() {
-                pass_on(back);
+            let undelivered: Vec<ToState> =
+                batch.into_iter().filter_map(Delivery::deliver).collect();
+            if !undelivered.is_empty() {
+                pass_on(undelivered);
             }
         }
-        let batch = with_here(&queue_limits, |here| {
-            here.waker.clone_from(cx.waker());
-            std::mem::take(&mut here.batch)
+        let batch = with_thread_batch(&queue_limits, |local| {
+            local.waker.clone_from(cx.waker());
+            std::mem::take(&mut local.batch)
         });
         batch.into_iter().filter(|batch| !batch.is_empty()).for_each(&pass_on);
         Poll::Pending
@@ -147,13 +150,13 @@ pub(super) async fn keep(queue_limits: Arc<QueueLimits>, pass_on: impl Fn(Vec<To
 }
 
 /// Ends the thread's batching, unless it batches for another core by now.
-struct Closing(Arc<QueueLimits>);
+struct BatchingGuard(Arc<QueueLimits>);
 
-impl Drop for Closing {
+impl Drop for BatchingGuard {
     fn drop(&mut self) {
         // On a thread that is ending, the value may be gone.
-        let _ = HERE.try_with(|here| {
-            here.borrow_mut().take_if(|here| Arc::ptr_eq(&here.queue_limits, &self.0))
+        let _ = THREAD_BATCH.try_with(|local| {
+            local.borrow_mut().take_if(|local| Arc::ptr_eq(&local.queue_limits, &self.0))
         });
     }
 }
@@ -161,13 +164,13 @@ impl Drop for Closing {
 /// Answers of one turn, by thread. They leave at its end, after the view with their writes was
 /// published, so that clients read their own writes.
 #[derive(Default)]
-pub(super) struct Outgoing {
+pub(super) struct OutgoingAnswers {
     batches: Vec<(ThreadReplies, Vec<Delivery>)>,
     /// Answers for threads without batching.
     single: Vec<Delivery>,
 }
 
-impl Outgoing {
+impl OutgoingAnswers {
     /// Notes a delivery for the end of the turn.
     pub(super) fn add(&mut self, thread_replies: Option<&ThreadReplies>, delivery: Delivery) {
         let Some(thread_replies) = thread_replies else { return self.single.push(delivery) };
@@ -177,13 +180,13 @@ impl Outgoing {
         }
     }
 
-    /// Sends each thread its batch. For answers that could not be delivered, `back` gets the
+    /// Sends each thread its batch. For answers that could not be delivered, `undelivered` gets the
     /// messages that tell the state.
-    pub(super) fn send(&mut self, back: &mut Vec<ToState>) {
-        back.extend(self.single.drain(..).filter_map(Delivery::make));
+    pub(super) fn send(&mut self, undelivered: &mut Vec<ToState>) {
+        undelivered.extend(self.single.drain(..).filter_map(Delivery::deliver));
         for (thread_replies, batch) in self.batches.drain(..) {
             if let Err(returned) = thread_replies.send(batch) {
-                back.extend(returned.0.into_iter().filter_map(Delivery::make));
+                undelivered.extend(returned.0.into_iter().filter_map(Delivery::deliver));
             }
         }
     }
@@ -224,7 +227,7 @@ mod tests {
         let queue_limits = Arc::new(QueueLimits::default());
         let (passed, batches) = std::sync::mpsc::channel();
         let pass_on = move |batch| passed.send(batch).expect("the test listens");
-        let batching = tokio::spawn(keep(Arc::clone(&queue_limits), pass_on));
+        let batching = tokio::spawn(run(Arc::clone(&queue_limits), pass_on));
         yield_now().await;
 
         let (one, mut first) = call(1, &queue_limits);
@@ -235,7 +238,7 @@ mod tests {
         let batch: Vec<ToState> = batches.try_recv().expect("the batch has left");
         assert_eq!(tokens(&batch), [1, 2]);
 
-        let mut outgoing = Outgoing::default();
+        let mut outgoing = OutgoingAnswers::default();
         for message in batch {
             let ToState::Call { answer, .. } = message else { continue };
             let good = Ok((Response::Put(PutResponse::default()), Waits::default()));
@@ -254,13 +257,13 @@ mod tests {
         let queue_limits = Arc::new(QueueLimits::default());
         let (passed, batches) = std::sync::mpsc::channel();
         let pass_on = move |batch| passed.send(batch).expect("the test listens");
-        let batching = tokio::spawn(keep(Arc::clone(&queue_limits), pass_on));
+        let batching = tokio::spawn(run(Arc::clone(&queue_limits), pass_on));
         yield_now().await;
 
         let thread_replies = thread_replies(&queue_limits);
         let (frames, mut received) = mpsc::channel(2);
         let frames = Arc::new(frames);
-        let mut outgoing = Outgoing::default();
+        let mut outgoing = OutgoingAnswers::default();
         for watch_id in 1..=3 {
             let frame = WatchResponse { watch_id, ..WatchResponse::default() };
             let delivery = Delivery::Frame(StreamId(7), Arc::clone(&frames), frame);
@@ -272,8 +275,10 @@ mod tests {
         yield_now().await;
         let taken = [received.try_recv(), received.try_recv()].map(|frame| frame.unwrap().watch_id);
         assert_eq!(taken, [1, 2]);
-        let back: Vec<ToState> = batches.try_recv().expect("the third found no room");
-        let [ToState::After(StateInput::StreamClosed { stream: StreamId(7) })] = &back[..] else {
+        let undelivered: Vec<ToState> = batches.try_recv().expect("the third found no room");
+        let [ToState::FollowUp(StateInput::StreamClosed { stream: StreamId(7) })] =
+            &undelivered[..]
+        else {
             panic!("the state hears that stream 7 is closed, and nothing else")
         };
         batching.abort();
@@ -283,7 +288,7 @@ mod tests {
     async fn call_is_returned_if_its_core_has_no_batching() {
         let queue_limits = Arc::new(QueueLimits::default());
         let others = Arc::new(QueueLimits::default());
-        let batching = tokio::spawn(keep(Arc::clone(&others), drop));
+        let batching = tokio::spawn(run(Arc::clone(&others), drop));
         yield_now().await;
         let (message, _answered) = call(1, &queue_limits);
         assert_eq!(tokens(enqueue(&queue_limits, message).as_slice()), [1]);
@@ -296,13 +301,13 @@ mod tests {
     #[tokio::test]
     async fn closed_batching_leaves_answers_to_their_sender() {
         let queue_limits = Arc::new(QueueLimits::default());
-        let batching = tokio::spawn(keep(Arc::clone(&queue_limits), drop));
+        let batching = tokio::spawn(run(Arc::clone(&queue_limits), drop));
         yield_now().await;
         let (message, mut answered) = call(1, &queue_limits);
         batching.abort();
         let _ = batching.await;
         let ToState::Call { answer, .. } = message else { return };
-        let mut outgoing = Outgoing::default();
+        let mut outgoing = OutgoingAnswers::default();
         let refused = Err(Refusal::Stopped);
         outgoing.add(answer.thread_replies.as_ref(), Delivery::Call(answer.caller, refused));
         outgoing.send(&mut Vec::new());

@@ -1,4 +1,5 @@
-//! Runs an event loop as a thread, as a task, or step by step. Each way takes turns:
+//! Runs an event loop as a thread, as a task, or step by step. A *turn* is one iteration: it
+//! handles the waiting messages and the due timers.
 //!
 //! ```text
 //!   thread:    begin, then repeat: wait for a message or a timer, take a turn
@@ -141,18 +142,18 @@ impl<T: LoopBody, I: Inbox<T::Message>> Loop<T, I> {
         Self { name, body, inbox, turn: Vec::new(), due: None }
     }
 
-    fn look_ahead(&mut self) -> Option<Instant> {
+    fn update_due_time(&mut self) -> Option<Instant> {
         let due = self.body.timeout().map(|timeout| Instant::now() + timeout);
         self.due = Some(due);
         due
     }
 
-    fn take_a_step(&mut self) -> Next {
+    fn step_once(&mut self) -> Next {
         let due = match self.due {
             Some(due) => due,
             None => {
                 self.body.begin();
-                self.look_ahead()
+                self.update_due_time()
             }
         };
         match self.inbox.poll() {
@@ -161,13 +162,13 @@ impl<T: LoopBody, I: Inbox<T::Message>> Loop<T, I> {
             Ok(None) => {}
             Err(Disconnected) => return Next::End,
         }
-        self.take_the_rest();
+        self.drain_inbox();
         let next = self.body.take(&mut self.turn);
-        self.look_ahead();
+        self.update_due_time();
         next
     }
 
-    fn take_the_rest(&mut self) {
+    fn drain_inbox(&mut self) {
         while self.turn.len() < TURN_MESSAGES_MAX
             && let Ok(Some(message)) = self.inbox.poll()
         {
@@ -201,7 +202,7 @@ impl<T: LoopBody> Loop<T, Receiver<T::Message>> {
             Err(RecvTimeoutError::Timeout) => return true,
             Err(RecvTimeoutError::Disconnected) => return false,
         }
-        self.take_the_rest();
+        self.drain_inbox();
         true
     }
 }
@@ -221,21 +222,21 @@ impl<T: LoopBody> EventLoop for Loop<T, Receiver<T::Message>> {
     }
 
     fn step(&mut self) -> Next {
-        self.take_a_step()
+        self.step_once()
     }
 }
 
 impl<T: LoopBody> Loop<T, tasks::UnboundedReceiver<T::Message>> {
     async fn run(mut self) {
         self.body.begin();
-        let mut alarm = pin!(sleep_until(Instant::now().into()));
+        let mut timer = pin!(sleep_until(Instant::now().into()));
         loop {
-            let due = self.look_ahead();
-            due.inspect(|due| alarm.as_mut().reset((*due).into()));
+            let due = self.update_due_time();
+            due.inspect(|due| timer.as_mut().reset((*due).into()));
             let arrived = tokio::select! {
                 biased;
                 count = self.inbox.recv_many(&mut self.turn, TURN_MESSAGES_MAX) => count > 0,
-                () = alarm.as_mut(), if due.is_some() => true,
+                () = timer.as_mut(), if due.is_some() => true,
             };
             if !arrived {
                 return;
@@ -264,7 +265,7 @@ impl<T: LoopBody> EventLoop for Loop<T, tasks::UnboundedReceiver<T::Message>> {
     }
 
     fn step(&mut self) -> Next {
-        self.take_a_step()
+        self.step_once()
     }
 }
 

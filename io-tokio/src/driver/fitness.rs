@@ -1,6 +1,7 @@
 //! Whether this member can serve, shared between the replica's loop and the threads of clients.
 //!
-//! It does not travel with the views, because the state's thread may be the one that hangs.
+//! A member that cannot serve is *unfit*. This is not published with the views, because the state's
+//! thread may be the one that hangs.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +12,18 @@ use tokio::sync::watch;
 
 use crate::mutex::Mutex;
 
-/// A timer that is this late shows a pause. The requests from that pause are read in this time.
+/// A timer that is this late shows that the process was paused. For equally long after a pause,
+/// requests may be ones that arrived during it.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 
 /// Finds pauses of the whole process by the replica's timer.
 #[derive(Default)]
-pub(super) struct Pauses {
+pub(super) struct PauseDetector {
     due: Option<Time>,
     recent_until: Time,
 }
 
-impl Pauses {
+impl PauseDetector {
     pub(super) fn note_turn(&mut self, now: Time, next_due: Option<Time>) {
         if self.is_late(now) {
             self.recent_until = now + PAUSE_MIN;
@@ -43,7 +45,7 @@ pub(crate) struct SharedFitness {
     pub(crate) health_watches: Mutex<BTreeMap<u64, usize>>,
     /// Changes about once in a heartbeat interval.
     pub(super) pulse: watch::Sender<()>,
-    pub(super) pauses: Mutex<Pauses>,
+    pub(super) pauses: Mutex<PauseDetector>,
 }
 
 impl SharedFitness {
@@ -75,8 +77,8 @@ impl SharedFitness {
         let _ = self.unfit.subscribe().wait_for(Option::is_none).await;
     }
 
-    /// Resolves in a moment. Most calls are over by then, and need no timer of their own, which
-    /// would cost a system call.
+    /// Resolves within about a heartbeat interval. Most calls are over by then, and so need no
+    /// timer of their own, which would cost a system call.
     pub(crate) async fn next_pulse(&self) {
         let _ = self.pulse.subscribe().changed().await;
     }

@@ -1,4 +1,7 @@
 //! The handle through which the client API, the transport and the server use the core.
+//!
+//! A *view* is an immutable snapshot of the state machine, for reads. Its *facts* are all of it but
+//! the keys: members, leader, sizes and so on.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,8 +42,9 @@ const TOKEN_AHEAD_MAX: u64 = 100_000;
 /// Interval of reading the facts while waiting for a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The time in which a write has reached the log's queue or left for the leader.
-const FIRST_CHANCE: Duration = Duration::from_millis(100);
+/// How long a write is kept although its caller may have gone. That is enough for it to reach the
+/// log's queue, or to leave for the leader.
+const PROPOSAL_GRACE: Duration = Duration::from_millis(100);
 
 /// A handle to the running core. Cloning is cheap; no call waits for a lock.
 #[derive(Clone)]
@@ -134,20 +138,21 @@ impl CoreHandle {
     ) -> Result<(Response, Waits), Refusal> {
         let token = Token(self.next_number());
         let (answer, answered) = self.reply_channel();
-        let first_chance_ends = answer.called_at + FIRST_CHANCE;
+        let grace_ends = answer.called_at + PROPOSAL_GRACE;
         self.send_batched(ToState::Call { token, who, request, deadline, answer })?;
         let mut answered = pin!(self.wait(token, answered));
         let gone = async {
             may_have_gone.await;
-            // Some callers close their side at once, and still wait.
-            tokio::time::sleep(first_chance_ends.since(self.now())).await;
+            // Some clients close their sending side right after the request, and still wait for
+            // the answer.
+            tokio::time::sleep(grace_ends.since(self.now())).await;
         };
         tokio::select! {
             biased;
             answer = &mut answered => return answer,
             () = gone => {}
         }
-        self.send_unlimited(ToState::After(StateInput::CallEnded { token }));
+        self.send_unlimited(ToState::FollowUp(StateInput::CallEnded { token }));
         answered.await
     }
 
@@ -184,7 +189,7 @@ impl CoreHandle {
         self.0.published.with_facts(read)
     }
 
-    /// Resolves when the newest facts are such. For rare events: it polls.
+    /// Resolves when `holds` is true of the newest facts. It polls, so use it only for rare events.
     pub(crate) async fn until(&self, holds: impl Fn(&Facts) -> bool) {
         while !self.with_facts(&holds) {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -345,11 +350,11 @@ impl CoreHandle {
     /// answers. Runs as long as the thread serves.
     pub async fn run_batching(self) {
         let pass_on = |batch| self.send_unlimited(ToState::Batch(batch));
-        let batching = || call_batches::keep(Arc::clone(&self.0.queue_limits), pass_on);
+        let batching = || call_batches::run(Arc::clone(&self.0.queue_limits), pass_on);
         crate::background::keep_task_running("batching", batching).await;
     }
 
-    fn reply_channel<T>(&self) -> (ReplyTo<T>, Answered<T>) {
+    fn reply_channel<T>(&self) -> (ReplyTo<T>, AnswerReceiver<T>) {
         let (caller, answered) = oneshot::channel();
         let thread_replies = call_batches::thread_replies(&self.0.queue_limits);
         (ReplyTo { caller, called_at: self.now(), thread_replies }, answered)
@@ -387,8 +392,8 @@ impl CoreHandle {
         self.0.next.fetch_add(1, Ordering::Relaxed)
     }
 
-    async fn wait<T>(&self, token: Token, answered: Answered<T>) -> Answer<T> {
-        let mut call = Call { token, core: self, is_answered: false };
+    async fn wait<T>(&self, token: Token, answered: AnswerReceiver<T>) -> Answer<T> {
+        let mut call = CallGuard { token, core: self, is_answered: false };
         let answer = answered.await;
         call.is_answered = true;
         answer.unwrap_or(Err(Refusal::Stopped))
@@ -396,16 +401,16 @@ impl CoreHandle {
 }
 
 /// Receives the answer of a call.
-type Answered<T> = oneshot::Receiver<Answer<T>>;
+type AnswerReceiver<T> = oneshot::Receiver<Answer<T>>;
 
 /// A waiting call. Dropping it before the answer tells the state that the caller has given up.
-struct Call<'a> {
+struct CallGuard<'a> {
     token: Token,
     core: &'a CoreHandle,
     is_answered: bool,
 }
 
-impl Drop for Call<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
         if !self.is_answered {
             let token = self.token;

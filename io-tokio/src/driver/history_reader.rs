@@ -1,4 +1,5 @@
-//! Runs the state's reads of history for late watchers, on a thread that begins with the first.
+//! Runs the state's reads of history for late watchers, on a thread that starts with the first
+//! read.
 //!
 //! The state has at most one read under way, which bounds the queue.
 
@@ -51,7 +52,8 @@ fn answer(state: &Sender<ToState>, read: HistoryRead) {
     // After a panic, the state repeats the read. If that panics too, it ends the member.
     let unread = || StateInput::HistoryRead(HistorySlices::default());
     let input = background::catch("read of history", || read.run()).unwrap_or_else(unread);
-    // While a view exists, each write copies its path in the index.
+    // Dropped before the answer is sent: while its view exists, each write copies a path of the
+    // index.
     drop(read);
     state.send(ToState::Inputs(vec![input])).ok();
 }

@@ -49,7 +49,7 @@ pub(super) enum ToState {
     /// Any other input of a client; counts likewise.
     Client(StateInput),
     /// A follow-up to a client's earlier input: has no limit, since it must not be refused.
-    After(StateInput),
+    FollowUp(StateInput),
     /// The caller has given up.
     Forget { token: Token },
     /// From another member; counts against the limit of peers.
@@ -64,7 +64,9 @@ pub(super) enum ToState {
 
 /// A message to the log's loop.
 pub(super) enum LogWork {
+    /// Write and sync this batch.
     Persist(Persist),
+    /// Compact the log up to this position, which is durable in the store.
     Cut(SnapshotMetadata),
     Stop,
 }
@@ -72,16 +74,17 @@ pub(super) enum LogWork {
 /// A message to the store's loop.
 pub(super) enum ToStore {
     Batches(Vec<Batch>),
+    /// Replace the content by a received snapshot. The log's loop waits for the answer.
     Install {
         metadata: SnapshotMetadata,
         answer: SyncSender<Result<Arc<dyn StateRead>, StorageFault>>,
     },
-    Defragment(Done),
+    Defragment(DefragmentReply),
     Stop,
 }
 
 /// Sends the result of a defragmentation to its caller.
-pub(super) type Done = oneshot::Sender<Result<(), StorageFault>>;
+pub(super) type DefragmentReply = oneshot::Sender<Result<(), StorageFault>>;
 
 /// Limits of the loops' queues.
 pub(super) struct QueueLimits {

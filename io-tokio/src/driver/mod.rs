@@ -10,11 +10,11 @@
 //!   [ store ] <------------------------------------------+
 //! ```
 //!
-//! Each loop works in turns: it waits for a message or the machine's next timer, takes all other
-//! waiting messages, feeds them to the machine, runs the timer if it is due, and executes the
-//! outputs, with one message per receiver. So proposals that arrive during a sync of the log leave
-//! in one batch (group commit), and a busy loop is woken once per turn. The replica's loop is a
-//! task on the thread of the peer streams, so heartbeats need no thread switch.
+//! Each loop works in turns: it waits for a message or the state machine's next timer, takes all
+//! other waiting messages, feeds them to the state machine, runs the timer if it is due, and
+//! executes the outputs, with one message per receiver. So proposals that arrive during a sync of
+//! the log leave in one batch (group commit), and a busy loop is woken once per turn. The replica's
+//! loop is a task on the thread of the peer streams, so heartbeats need no thread switch.
 //!
 //! Invariants:
 //! - Elections and heartbeats never wait for a sync, the store or an apply: nothing on the
@@ -36,6 +36,7 @@ pub use crate::released::driver::*;
 pub use crate::renamed::in_driver::*;
 
 mod call_batches;
+mod defragmenter;
 mod driver_log;
 mod event_loop;
 mod fitness;
@@ -49,7 +50,6 @@ mod scrub;
 mod state;
 mod store;
 mod stream;
-mod sweep;
 mod waits;
 
 use std::fmt;
@@ -119,7 +119,7 @@ pub trait Observer: Send + Sync {
     fn applied(&self, _op: Op, _is_success: bool, _took: Duration) {}
     /// All entries of a turn were applied.
     fn turn_applied(&self, _took: Duration) {}
-    /// A loop's turn fed that many messages to a machine.
+    /// A loop's turn fed that many messages to a state machine.
     fn turned(&self, _thread: &'static str, _messages: usize) {}
 }
 
@@ -147,12 +147,12 @@ pub struct Parts<R, S> {
     pub observer: Arc<dyn Observer>,
     /// Interval of scrubs, which read the whole store.
     pub scrub_interval: Duration,
-    /// The clock the machines were opened with.
+    /// The clock the state machines were opened with.
     pub clock: Clock,
 }
 
 impl<R, S> Parts<R, S> {
-    /// Puts other machines around the two.
+    /// Wraps each of the two state machines in another.
     pub(crate) fn map<Q, T>(
         self,
         replica: impl FnOnce(R) -> Q,
@@ -171,7 +171,7 @@ pub(crate) type BackupFeed = Box<dyn Fn(Vec<Change>, Option<Leadership>) + Send>
 /// The reason why the process must end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fatal {
-    /// A machine or a disk failed.
+    /// A state machine or a disk failed.
     Halted(StorageFault),
     /// This member was removed from the cluster.
     Removed,
@@ -228,7 +228,7 @@ where
     R: Machine<Input = ReplicaInput, Output = ReplicaOutput> + Send + 'static,
     S: Machine<Input = StateInput, Output = StateOutput> + Send + 'static,
 {
-    /// Creates the loops around the two opened machines, without starting them.
+    /// Creates the loops around the two opened state machines, without starting them.
     pub fn prepare(self) -> Result<Prepared, StorageFault> {
         self.prepare_with(None)
     }
@@ -375,6 +375,8 @@ impl Running {
                 }
                 thread::sleep(Duration::from_millis(1));
             }
+            // The next loop is stopped only now, so that its `Stop` is queued behind all that this
+            // one sent.
             self.loops.remove(0).started.join().ok_or(name)?;
         }
         Ok(())

@@ -27,26 +27,26 @@ use quorate_core::member::Facts;
 use tokio::sync::Notify;
 
 /// Turns for which views are not withdrawn after one was read.
-const TURNS_LEFT_OUT: u32 = 64;
+const TURNS_KEPT_AFTER_READ: u32 = 64;
 
 /// The newest view, for readers.
 pub(super) struct Published {
-    newest: ArcSwap<Newest>,
+    newest: ArcSwap<NewestState>,
     /// Whether the view was read since the state's loop last cleared this flag.
     is_read: AtomicBool,
     /// Whether the state's loop has ended, so that no view will follow.
     is_closed: AtomicBool,
     /// Wakes readers when a view is published, or when none will follow.
-    settled: Notify,
+    changed: Notify,
 }
 
-struct Newest {
+struct NewestState {
     facts: Arc<Facts>,
     /// `None` while it is withdrawn.
     view: Option<View>,
 }
 
-impl Newest {
+impl NewestState {
     fn of(view: View) -> Self {
         Self { facts: Arc::clone(view.facts()), view: Some(view) }
     }
@@ -55,10 +55,10 @@ impl Newest {
 impl Published {
     fn new(view: View) -> Self {
         Self {
-            newest: ArcSwap::from_pointee(Newest::of(view)),
+            newest: ArcSwap::from_pointee(NewestState::of(view)),
             is_read: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
-            settled: Notify::new(),
+            changed: Notify::new(),
         }
     }
 
@@ -78,7 +78,7 @@ impl Published {
             if let Some(view) = self.try_view() {
                 return Ok(view);
             }
-            let settled = self.settled.notified();
+            let changed = self.changed.notified();
             if self.is_closed.load(Ordering::SeqCst) {
                 return Err(Refusal::Stopped);
             }
@@ -86,7 +86,7 @@ impl Published {
             if let Some(view) = self.try_view() {
                 return Ok(view);
             }
-            settled.await;
+            changed.await;
         }
     }
 
@@ -116,29 +116,29 @@ impl Publisher {
     }
 
     pub(super) fn publish(&self, view: View) {
-        self.published.newest.store(Arc::new(Newest::of(view)));
-        self.published.settled.notify_waiters();
+        self.published.newest.store(Arc::new(NewestState::of(view)));
+        self.published.changed.notify_waiters();
     }
 
     /// Withdraws the view if it had no readers lately. Called before entries are applied, after
     /// which a new view must be published.
-    pub(super) fn take_back(&mut self) {
+    pub(super) fn withdraw_if_unread(&mut self) {
         if self.published.is_read.swap(false, Ordering::Relaxed) {
-            self.turns_left = TURNS_LEFT_OUT;
+            self.turns_left = TURNS_KEPT_AFTER_READ;
         }
         if self.turns_left > 0 {
             self.turns_left -= 1;
             return;
         }
         let facts = self.published.facts();
-        self.published.newest.store(Arc::new(Newest { facts, view: None }));
+        self.published.newest.store(Arc::new(NewestState { facts, view: None }));
     }
 }
 
 impl Drop for Publisher {
     fn drop(&mut self) {
         self.published.is_closed.store(true, Ordering::SeqCst);
-        self.published.settled.notify_waiters();
+        self.published.changed.notify_waiters();
     }
 }
 
@@ -172,7 +172,7 @@ mod tests {
     async fn reader_during_apply_gets_the_next_view() {
         let mut publisher = Publisher::new(view(1));
         let published = publisher.published();
-        publisher.take_back();
+        publisher.withdraw_if_unread();
         let waiting = reader(&published).await;
         assert!(!waiting.is_finished());
         assert_eq!(published.facts().applied, LogIndex(1), "these are always there");
@@ -185,11 +185,11 @@ mod tests {
         let mut publisher = Publisher::new(view(1));
         let published = publisher.published();
         published.view().await.unwrap();
-        for turn in 0..TURNS_LEFT_OUT {
-            publisher.take_back();
+        for turn in 0..TURNS_KEPT_AFTER_READ {
+            publisher.withdraw_if_unread();
             assert!(published.newest.load().view.is_some(), "turn {turn}");
         }
-        publisher.take_back();
+        publisher.withdraw_if_unread();
         assert!(published.newest.load().view.is_none());
     }
 
@@ -197,7 +197,7 @@ mod tests {
     async fn nobody_waits_for_a_view_that_will_not_come() {
         let mut publisher = Publisher::new(view(1));
         let published = publisher.published();
-        publisher.take_back();
+        publisher.withdraw_if_unread();
         let waiting = reader(&published).await;
         drop(publisher);
         assert_eq!(waiting.await.unwrap(), Err(Refusal::Stopped));

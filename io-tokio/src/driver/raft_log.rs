@@ -60,6 +60,8 @@ impl LogLoop {
         for work in works {
             match work {
                 LogWork::Persist(batch) if batch.snapshot.is_none() => self.group.push(batch),
+                // A snapshot and a cut keep their place in the order, so the batches before them
+                // are written first.
                 LogWork::Persist(batch) => {
                     self.flush()?;
                     self.install(batch)?;
@@ -82,6 +84,8 @@ impl LogLoop {
     fn flush(&mut self) -> Result<(), StorageFault> {
         let Some(number) = self.group.last().map(|batch| batch.number) else { return Ok(()) };
         crate::test_points::pass("log-sync");
+        // `Persisted` lets the replica acknowledge entries and grant votes, so it must follow the
+        // sync.
         let cost = self.log.append(&self.group)?;
         self.group.clear();
         self.common.observer.log_appended(cost);
@@ -92,6 +96,8 @@ impl LogLoop {
     /// Installs a snapshot: first durably in the store, then the log starts over behind it. `State`
     /// is told before `Replica`, which may commit new entries as soon as it knows.
     fn install(&mut self, batch: Persist) -> Result<(), StorageFault> {
+        // In this order a crash leaves a store that is ahead of the log, which the next start
+        // repairs. In the other order the log would drop entries that the store does not have yet.
         let snapshot = self.swap_store(batch.snapshot.clone().unwrap_or_default())?;
         self.group.push(batch);
         let input = StateInput::Installed { snapshot };

@@ -17,7 +17,7 @@ use super::{Fatal, LoopContext, Queues};
 const PULSE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 pub(super) struct ReplicaLoop<R> {
-    machine: R,
+    state_machine: R,
     state: Sender<ToState>,
     log: Sender<Vec<LogWork>>,
     common: LoopContext,
@@ -42,7 +42,7 @@ where
 
     fn timeout(&mut self) -> Option<Duration> {
         let clock = self.common.clock;
-        let wake = self.machine.poll_timeout();
+        let wake = self.state_machine.poll_timeout();
         self.common.fitness.pauses.lock().note_turn(clock.now(), wake.map(|it| it.at));
         self.timer.due_at = wake.map(|it| it.at);
         clock.until(wake)
@@ -55,10 +55,12 @@ where
         let peers = messages.iter().filter(|it| matches!(it, ToReplica::Peer { .. })).count();
         self.common.queue_limits.peer_messages.give_back(peers);
         for message in messages.drain(..) {
-            self.feed(now, message);
+            self.handle_message(now, message);
         }
-        if self.machine.poll_timeout().is_some_and(|wake| wake.at <= now) {
-            self.machine.handle_timeout(now);
+        // Timers come after the messages: after a stall, a heartbeat that waits in the queue must
+        // prevent an election.
+        if self.state_machine.poll_timeout().is_some_and(|wake| wake.at <= now) {
+            self.state_machine.handle_timeout(now);
         }
         if now >= self.next_pulse {
             self.next_pulse = now + PULSE_INTERVAL_MIN;
@@ -70,9 +72,9 @@ where
 }
 
 impl<R: Machine<Input = ReplicaInput, Output = ReplicaOutput>> ReplicaLoop<R> {
-    pub(super) fn new(machine: R, queues: &Queues, common: &LoopContext) -> Self {
+    pub(super) fn new(state_machine: R, queues: &Queues, common: &LoopContext) -> Self {
         Self {
-            machine,
+            state_machine,
             state: queues.to_state.clone(),
             log: queues.to_log.clone(),
             common: common.clone(),
@@ -84,27 +86,27 @@ impl<R: Machine<Input = ReplicaInput, Output = ReplicaOutput>> ReplicaLoop<R> {
         }
     }
 
-    fn feed(&mut self, now: Time, message: ToReplica) {
+    fn handle_message(&mut self, now: Time, message: ToReplica) {
         match message {
             ToReplica::Inputs(inputs) => {
                 for input in inputs {
                     if let ReplicaInput::Persisted { number } = input {
                         self.timer.note_synced(number);
                     }
-                    self.machine.handle(now, input);
+                    self.state_machine.handle(now, input);
                 }
             }
             ToReplica::Peer { from, message } => {
                 self.timer.note_heard();
-                self.machine.handle(now, ReplicaInput::Peer { from, message });
+                self.state_machine.handle(now, ReplicaInput::Peer { from, message });
             }
             ToReplica::Stop => self.is_stopping = true,
         }
     }
 
-    /// Executes all outputs of the machine, then sends what they produced.
+    /// Executes all outputs of the state machine, then sends what they produced.
     fn dispatch(&mut self) {
-        while let Some(output) = self.machine.poll_output() {
+        while let Some(output) = self.state_machine.poll_output() {
             self.execute(output);
         }
         if !self.log_works.is_empty() {

@@ -21,25 +21,25 @@ use crate::background;
 /// Bytes read between two pauses.
 const STEP_BYTES: usize = 1 << 20;
 /// Length of a pause, as a multiple of the time that the step before it took.
-const REST_FACTOR: u32 = 9;
+const PAUSE_FACTOR: u32 = 9;
 /// The thread's niceness: on a busy machine the scrub takes longer.
 const NICENESS: i32 = 10;
 
 pub(super) struct Scrub {
     interval: Duration,
     next_at: Instant,
-    under_way: Option<JoinHandle<Result<(), StorageFault>>>,
+    running: Option<JoinHandle<Result<(), StorageFault>>>,
 }
 
 impl Scrub {
     /// The first scrub begins after one interval, so that restarts do not cause more of them.
     pub(super) fn new(interval: Duration) -> Self {
-        Self { interval, next_at: Instant::now() + interval, under_way: None }
+        Self { interval, next_at: Instant::now() + interval, running: None }
     }
 
     /// Ignores the running scrub, because its store was replaced.
     pub(super) fn forget(&mut self) {
-        self.under_way = None;
+        self.running = None;
     }
 
     /// Begins the next scrub if it is due. Returns the damage that the previous one found.
@@ -47,10 +47,10 @@ impl Scrub {
         &mut self,
         snapshot: impl FnOnce() -> Arc<dyn StateRead>,
     ) -> Option<StorageFault> {
-        if let Some(thread) = self.under_way.take_if(|thread| thread.is_finished()) {
+        if let Some(thread) = self.running.take_if(|thread| thread.is_finished()) {
             return thread.join().ok().and_then(Result::err);
         }
-        if self.under_way.is_some() || Instant::now() < self.next_at {
+        if self.running.is_some() || Instant::now() < self.next_at {
             return None;
         }
         self.next_at = Instant::now() + self.interval;
@@ -69,7 +69,7 @@ impl Scrub {
             read
         };
         match background::start("scrub", NICENESS, body) {
-            Ok(thread) => self.under_way = Some(thread),
+            Ok(thread) => self.running = Some(thread),
             Err(error) => warn!(%error, "cannot start the scrub of the store"),
         }
         None
@@ -84,7 +84,7 @@ fn read_all(snapshot: &dyn StateRead) -> Result<(), StorageFault> {
         while let Some(first) = from.take() {
             let begun = Instant::now();
             from = read_step(snapshot, table, &first, &mut found)?;
-            thread::sleep(begun.elapsed() * REST_FACTOR);
+            thread::sleep(begun.elapsed() * PAUSE_FACTOR);
         }
     }
     found.check(snapshot)
@@ -109,6 +109,7 @@ fn read_step(
         if bytes < STEP_BYTES {
             return ControlFlow::Continue(());
         }
+        // The smallest key after this one.
         next = Some([key, &[0]].concat());
         ControlFlow::Break(())
     })?;

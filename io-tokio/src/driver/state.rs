@@ -15,7 +15,7 @@ use quorate_core::{Machine, Response, View};
 use quorate_proto::etcdserverpb::WatchResponse;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::call_batches::{Delivery, Outgoing, ReplyTo, WatchSink};
+use super::call_batches::{Delivery, OutgoingAnswers, ReplyTo, WatchSink};
 use super::event_loop::{LoopBody, Next};
 use super::history_reader::HistoryReader;
 use super::messages::{ToReplica, ToState, ToStore};
@@ -24,22 +24,22 @@ use super::waits::StateTimer;
 use super::{BackupFeed, Fatal, LoopContext, Queues};
 use crate::metrics::Op;
 
-/// A message to the replica that can wait leaves with another one, or in a turn after this time.
+/// How long a message to the replica that is not urgent may wait for another one to travel with.
 const RELAY_WAIT: Duration = Duration::from_millis(5);
 /// After a longer turn, the replica may hold entries back until it learns what was applied.
 const SHORT_TURN: Duration = Duration::from_millis(1);
 
 pub(super) struct StateLoop<S> {
-    machine: S,
+    state_machine: S,
     replica: UnboundedSender<ToReplica>,
     store: Sender<ToStore>,
     common: LoopContext,
     publisher: Publisher,
     history_reader: HistoryReader,
-    waiting: HashMap<Token, Waiting, BuildHasherDefault<SpreadHasher>>,
-    streams: HashMap<StreamId, WatchSink, BuildHasherDefault<SpreadHasher>>,
+    waiting: HashMap<Token, PendingRequest, BuildHasherDefault<TokenHasher>>,
+    streams: HashMap<StreamId, WatchSink, BuildHasherDefault<TokenHasher>>,
     /// Answers that leave for clients' threads at the end of the turn.
-    answers: Outgoing,
+    answers: OutgoingAnswers,
     /// Messages to this loop about streams that could not take a frame.
     undelivered: Vec<ToState>,
     /// Inputs that leave for the replica's loop at the end of the turn.
@@ -52,13 +52,13 @@ pub(super) struct StateLoop<S> {
     applying_since: Option<Instant>,
     timer: StateTimer,
     /// Whether client requests are dropped. Clients notice it by their closed channels.
-    has_dismissed: bool,
+    is_closed_to_clients: bool,
     is_stopping: bool,
     backup: Option<BackupFeed>,
 }
 
 /// A client's request that waits for its answer.
-struct Waiting {
+struct PendingRequest {
     caller: Caller,
     /// The beginning of the turn that took it.
     taken_at: Time,
@@ -86,7 +86,7 @@ where
     fn timeout(&mut self) -> Option<Duration> {
         let now = self.common.clock.now();
         self.timer.end_turn(now);
-        let timeout = self.machine.poll_timeout().map(|wake| wake.at.since(now));
+        let timeout = self.state_machine.poll_timeout().map(|wake| wake.at.since(now));
         // While turns follow each other, one of them sends the inputs before this timer is due.
         timeout.into_iter().chain(self.held_since.map(|_| RELAY_WAIT)).min()
     }
@@ -97,17 +97,17 @@ where
         let count = self.release_queue_slots(messages);
         self.common.observer.turned("state", count);
         for message in messages.drain(..) {
-            self.feed(now, message);
+            self.handle_message(now, message);
         }
-        if self.machine.poll_timeout().is_some_and(|wake| wake.at <= now) {
-            self.machine.handle_timeout(now);
+        if self.state_machine.poll_timeout().is_some_and(|wake| wake.at <= now) {
+            self.state_machine.handle_timeout(now);
         }
         self.dispatch();
         if let Some(since) = self.applying_since.take() {
             self.common.observer.turn_applied(since.elapsed());
         }
         while let Some(message) = self.undelivered.pop() {
-            self.feed(now, message);
+            self.handle_message(now, message);
             self.dispatch();
         }
         if self.is_stopping { Next::End } else { Next::Turn }
@@ -115,14 +115,15 @@ where
 }
 
 impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
-    /// Fails if the machine did not publish a view when it was opened: readers always need one.
+    /// Fails if the state machine did not publish a view when it was opened: readers always need
+    /// one.
     pub(super) fn new(
-        mut machine: S,
+        mut state_machine: S,
         backup: Option<BackupFeed>,
         queues: &Queues,
         common: &LoopContext,
     ) -> Result<Self, StorageFault> {
-        let outputs: Vec<_> = std::iter::from_fn(|| machine.poll_output()).collect();
+        let outputs: Vec<_> = std::iter::from_fn(|| state_machine.poll_output()).collect();
         let view = outputs.iter().find_map(|output| match output {
             StateOutput::Publish(view) => Some(view.clone()),
             _ => None,
@@ -130,7 +131,7 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
         let view = view
             .ok_or_else(|| StorageFault::new("the state published no view when it was opened"))?;
         let mut this = Self {
-            machine,
+            state_machine,
             replica: queues.to_replica.clone(),
             store: queues.to_store.clone(),
             common: common.clone(),
@@ -138,14 +139,14 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
             history_reader: HistoryReader::new(queues.to_state.clone()),
             waiting: HashMap::default(),
             streams: HashMap::default(),
-            answers: Outgoing::default(),
+            answers: OutgoingAnswers::default(),
             undelivered: Vec::new(),
             replica_inputs: Vec::new(),
             batches: Vec::new(),
             held_since: None,
             applying_since: None,
             timer: StateTimer::default(),
-            has_dismissed: false,
+            is_closed_to_clients: false,
             is_stopping: false,
             backup,
         };
@@ -177,47 +178,49 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
         messages
     }
 
-    fn feed(&mut self, now: Time, message: ToState) {
+    fn handle_message(&mut self, now: Time, message: ToState) {
         let input = match message {
             ToState::Inputs(inputs) => {
                 if inputs.iter().any(has_entries) && self.applying_since.is_none() {
                     self.applying_since = Some(Instant::now());
                     self.timer.note_applying();
-                    self.publisher.take_back();
+                    self.publisher.withdraw_if_unread();
                 }
-                return inputs.into_iter().for_each(|input| self.machine.handle(now, input));
+                return inputs.into_iter().for_each(|input| self.state_machine.handle(now, input));
             }
             ToState::FromReplica(inputs, times) => {
                 self.timer.replica = times;
-                return self.feed(now, ToState::Inputs(inputs));
+                return self.handle_message(now, ToState::Inputs(inputs));
             }
             ToState::Batch(batch) => {
-                return batch.into_iter().for_each(|message| self.feed(now, message));
+                return batch.into_iter().for_each(|message| self.handle_message(now, message));
             }
             ToState::Call { .. } | ToState::Read { .. } | ToState::Open { .. }
-                if self.has_dismissed =>
+                if self.is_closed_to_clients =>
             {
                 return;
             }
-            // Its `Forget` may have overtaken it.
+            // The client has left. Its `Forget` may have arrived before this call, and then nothing
+            // would remove the call from `waiting` until it is answered.
             ToState::Call { answer, .. } if answer.caller.is_closed() => return,
             ToState::Call { token, who, request, deadline, answer } => {
                 if let Some(at) = deadline {
-                    self.machine.handle(now, StateInput::Deadline { token, at });
+                    self.state_machine.handle(now, StateInput::Deadline { token, at });
                 }
                 let caller = Caller::Call(answer, Op::of(&request));
-                self.waiting.insert(token, Waiting { caller, taken_at: now });
+                self.waiting.insert(token, PendingRequest { caller, taken_at: now });
                 StateInput::Request { token, who, request }
             }
             ToState::Read { token, answer } => {
-                self.waiting.insert(token, Waiting { caller: Caller::Read(answer), taken_at: now });
+                self.waiting
+                    .insert(token, PendingRequest { caller: Caller::Read(answer), taken_at: now });
                 StateInput::Read { token }
             }
             ToState::Open { stream, frame_bytes_max, sink } => {
                 self.streams.insert(stream, sink);
                 StateInput::StreamOpened { stream, frame_bytes_max }
             }
-            ToState::After(input) => {
+            ToState::FollowUp(input) => {
                 if let StateInput::StreamClosed { stream } = &input {
                     self.streams.remove(stream);
                 }
@@ -229,20 +232,22 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
             },
             ToState::Client(input) | ToState::Peer(input) => input,
             ToState::CloseClients => {
-                self.has_dismissed = true;
+                self.is_closed_to_clients = true;
                 self.waiting.clear();
                 return self.streams.clear();
             }
             ToState::Stop => return self.is_stopping = true,
         };
-        self.machine.handle(now, input);
+        self.state_machine.handle(now, input);
     }
 
-    /// Executes all outputs of the machine, then sends what they produced.
+    /// Executes all outputs of the state machine, then sends what they produced.
     fn dispatch(&mut self) {
-        while let Some(output) = self.machine.poll_output() {
+        while let Some(output) = self.state_machine.poll_output() {
             self.execute(output);
         }
+        // Answers leave after all outputs, and so after the new view is published. A client that
+        // has its answer must find its write in the next read.
         self.answers.send(&mut self.undelivered);
         let is_long = self.applying_since.is_some_and(|since| since.elapsed() > SHORT_TURN);
         let is_due = self.held_since.is_some_and(|since| since.elapsed() >= RELAY_WAIT);
@@ -287,7 +292,7 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
     }
 
     fn respond(&mut self, token: Token, result: Result<Response, Refusal>) {
-        let Some(Waiting { caller, taken_at }) = self.waiting.remove(&token) else { return };
+        let Some(PendingRequest { caller, taken_at }) = self.waiting.remove(&token) else { return };
         let Caller::Call(to, op) = caller else { return };
         let applying = self.applying_since.map(|since| since.elapsed());
         if let (Some(op), Some(applying)) = (op, applying) {
@@ -299,7 +304,7 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> StateLoop<S> {
     }
 
     fn respond_to_read(&mut self, token: Token, result: Result<View, Refusal>) {
-        let Some(Waiting { caller, taken_at }) = self.waiting.remove(&token) else { return };
+        let Some(PendingRequest { caller, taken_at }) = self.waiting.remove(&token) else { return };
         let Caller::Read(to) = caller else { return };
         let applying = self.applying_since.map(|since| since.elapsed());
         let waits = self.timer.waits(to.called_at, taken_at, applying);
@@ -324,9 +329,9 @@ fn can_wait(input: &ReplicaInput) -> bool {
 
 /// A fast hasher for tokens, which are consecutive numbers.
 #[derive(Default)]
-struct SpreadHasher(u64);
+struct TokenHasher(u64);
 
-impl Hasher for SpreadHasher {
+impl Hasher for TokenHasher {
     fn finish(&self) -> u64 {
         self.0
     }

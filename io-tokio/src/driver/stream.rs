@@ -39,7 +39,7 @@ impl StreamEntry {
 
     /// Asks for the last frames: the progress of each watch, and the end of the watch ID -1.
     pub(crate) fn send_away(&self) {
-        self.core.after(StateInput::StreamSentAway { stream: self.stream });
+        self.core.send_follow_up(StateInput::StreamSentAway { stream: self.stream });
     }
 }
 
@@ -58,9 +58,9 @@ fn keep_known_filters(filters: &mut Vec<i32>) {
 pub struct WatchStream {
     entry: StreamEntry,
     frames: mpsc::Receiver<WatchResponse>,
-    /// Number and bytes of frames that were received but not yet credited to the machine.
-    passed_on: usize,
-    passed_bytes: usize,
+    /// Number and bytes of frames that were received but not yet credited to the state machine.
+    uncredited_frames: usize,
+    uncredited_bytes: usize,
 }
 
 impl WatchStream {
@@ -70,7 +70,7 @@ impl WatchStream {
         core: CoreHandle,
     ) -> Self {
         let entry = StreamEntry { stream, core };
-        Self { entry, frames, passed_on: 0, passed_bytes: 0 }
+        Self { entry, frames, uncredited_frames: 0, uncredited_bytes: 0 }
     }
 
     /// Returns the sender for the client's messages.
@@ -79,7 +79,7 @@ impl WatchStream {
     }
 
     /// Waits for the next frame; `None` when the server has closed the stream. Cancel-safe.
-    /// Credits received frames to the machine, several at a time.
+    /// Credits received frames to the state machine, several at a time.
     pub async fn recv(&mut self) -> Option<WatchResponse> {
         poll_fn(|cx| self.poll_recv(cx)).await
     }
@@ -87,13 +87,15 @@ impl WatchStream {
     /// Polls for the next frame, like [`recv`](Self::recv).
     pub fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Option<WatchResponse>> {
         let Some(frame) = ready!(self.frames.poll_recv(cx)) else { return Poll::Ready(None) };
-        self.passed_on += 1;
-        self.passed_bytes += frame_bytes(&frame);
-        if self.passed_on >= STREAM_CREDIT_FRAMES || self.passed_bytes >= STREAM_CREDIT_BYTES {
-            self.passed_bytes = 0;
-            let frames = std::mem::take(&mut self.passed_on);
+        self.uncredited_frames += 1;
+        self.uncredited_bytes += frame_bytes(&frame);
+        if self.uncredited_frames >= STREAM_CREDIT_FRAMES
+            || self.uncredited_bytes >= STREAM_CREDIT_BYTES
+        {
+            self.uncredited_bytes = 0;
+            let frames = std::mem::take(&mut self.uncredited_frames);
             let StreamEntry { stream, core } = &self.entry;
-            core.after(StateInput::StreamReady { stream: *stream, frames });
+            core.send_follow_up(StateInput::StreamReady { stream: *stream, frames });
         }
         Poll::Ready(Some(frame))
     }
@@ -102,14 +104,14 @@ impl WatchStream {
 impl Drop for WatchStream {
     fn drop(&mut self) {
         let StreamEntry { stream, core } = &self.entry;
-        core.after(StateInput::StreamClosed { stream: *stream });
+        core.send_follow_up(StateInput::StreamClosed { stream: *stream });
     }
 }
 
 impl CoreHandle {
     /// Sends a follow-up to an earlier input, past the queue's limit.
-    fn after(&self, input: StateInput) {
-        self.send_unlimited(ToState::After(input));
+    fn send_follow_up(&self, input: StateInput) {
+        self.send_unlimited(ToState::FollowUp(input));
     }
 }
 

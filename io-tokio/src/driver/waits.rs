@@ -8,7 +8,7 @@
 //!
 //! The log is synced while the peers are asked, so the time in which both are awaited counts for
 //! the disk. Neither loop follows single calls. Each remembers its latest long spans of time, and
-//! a call is charged with those parts of them in which it was under way.
+//! a call is charged with the parts of them that overlap with the call.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::metrics::Waits;
 
 /// Syncs that take longer form a span with their neighbours.
 const SYNC_SLOW: Duration = Duration::from_millis(10);
-/// If a timer is later, the replica's thread had no processor.
+/// A timer that fires later than this shows that the replica's thread was not scheduled.
 const TIMER_LATE: Duration = Duration::from_millis(5);
 /// Turns of the state that take longer are remembered, up to this number.
 const TURN_LONG: Duration = Duration::from_millis(1);

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use tracing::warn;
 
-use super::launch::{Launch, Reserved};
+use super::launch::{Launch, ReservedResources};
 use super::reserved_port::ReservedPort;
 use super::{Error, Server, temporary};
 use crate::cli::settings::Settings;
 use crate::cli::{self, Called, Outcome};
-use crate::member::Opening;
+use crate::member::MemberOptions;
 
 /// Time in which a member that is stopping frees its data directory.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -120,7 +120,7 @@ impl Builder {
 
     /// Reserves what the flags leave open, and checks them.
     pub(super) fn prepare(mut self) -> Result<Launch, Error> {
-        let mut reserved = Reserved::default();
+        let mut reserved = ReservedResources::default();
         let has_new_urls = !self.names_peers();
         let words = match self.base.clone() {
             Base::Process(settings) => return Ok(Launch::new(*settings)),
@@ -135,11 +135,11 @@ impl Builder {
         }
         let settings = self.parse(words)?;
         Ok(Launch {
-            opening: Opening {
+            opening: MemberOptions {
                 lock_timeout: Some(LOCK_TIMEOUT),
                 is_embedded: true,
                 segment_bytes: reserved.folder.as_ref().map(|_| temporary::SEGMENT_BYTES),
-                ..Opening::default()
+                ..MemberOptions::default()
             },
             has_new_urls,
             _reserved: Arc::new(reserved),
@@ -148,7 +148,7 @@ impl Builder {
         })
     }
 
-    fn reserve(mut self, reserved: &mut Reserved) -> Result<Self, Error> {
+    fn reserve(mut self, reserved: &mut ReservedResources) -> Result<Self, Error> {
         let console = self.has("console").then_some(&["listen-metrics-urls"][..]);
         for names in [&CLIENT_URLS[..], &PEER_URLS].into_iter().chain(console) {
             if !names.iter().any(|name| self.has(name)) {

@@ -17,7 +17,7 @@ use super::reserved_port::ReservedPort;
 use super::{Builder, Error, Server, Stopped, temporary};
 use crate::address::Address;
 use crate::driver::CoreHandle;
-use crate::member::Stop;
+use crate::member::StopMode;
 
 /// Time in which the wanted leader must be elected.
 const ELECTION_MAX: Duration = Duration::from_secs(30);
@@ -132,7 +132,7 @@ impl Cluster {
     /// are refused. Unlike a power failure, this damages nothing on its disk.
     pub async fn kill(&mut self, member: usize) {
         if let Some(server) = self.members[member].server.take() {
-            server.request(Stop::Abrupt);
+            server.request(StopMode::Abrupt);
             server.stopped().await;
         }
     }
@@ -180,7 +180,7 @@ impl Cluster {
     }
 
     fn request_stop(&self) {
-        self.running().for_each(|(_, server)| server.request(Stop::Abrupt));
+        self.running().for_each(|(_, server)| server.request(StopMode::Abrupt));
     }
 
     fn running(&self) -> impl Iterator<Item = (usize, &Server)> {

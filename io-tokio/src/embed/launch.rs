@@ -13,7 +13,7 @@ use crate::cli::settings::Settings;
 use crate::driver::CoreHandle;
 use crate::http::MachinePages;
 use crate::logging::AuditLog;
-use crate::member::{self, Opening, Stop};
+use crate::member::{self, MemberOptions, StopMode};
 use crate::metrics::Metrics;
 use crate::server::{EarlyPorts, Keyrings, MemberServer, Ports, lifecycle_log};
 use crate::spans::Spans;
@@ -25,17 +25,17 @@ use crate::transport::{Dialer, IoThreads, SocketSource, Sockets};
 #[derive(Clone, Debug)]
 pub(super) struct Launch {
     pub(super) settings: Settings,
-    pub(super) opening: Opening,
+    pub(super) opening: MemberOptions,
     /// See [`Network`].
     pub(super) has_new_urls: bool,
     /// Makes the connections to other members.
     pub(super) sockets: Arc<dyn SocketSource>,
-    pub(super) _reserved: Arc<Reserved>,
+    pub(super) _reserved: Arc<ReservedResources>,
 }
 
 /// The ports and the folder that were chosen for a member.
 #[derive(Debug, Default)]
-pub(super) struct Reserved {
+pub(super) struct ReservedResources {
     pub(super) ports: Vec<ReservedPort>,
     pub(super) folder: Option<TempDir>,
 }
@@ -56,7 +56,7 @@ impl Launch {
     pub(super) fn new(settings: Settings) -> Self {
         Self {
             settings,
-            opening: Opening::default(),
+            opening: MemberOptions::default(),
             has_new_urls: false,
             sockets: Arc::new(Sockets),
             _reserved: Arc::default(),
@@ -154,7 +154,7 @@ impl Launch {
             threads: server.peer_threads,
             has_new_urls: self.has_new_urls,
         };
-        let opening = Opening { audit_log, ..self.opening.clone() };
+        let opening = MemberOptions { audit_log, ..self.opening.clone() };
         let member = member::open_at(&self.settings, &server.metrics, network, &opening);
         let member = member.map_err(Error::Start)?;
         if let Some(log) = opening.audit_log {
@@ -172,13 +172,13 @@ impl Launch {
         })
     }
 
-    async fn stop_or_recovery(&self) -> Stop {
+    async fn stop_or_recovery(&self) -> StopMode {
         tokio::select! {
             biased;
             how = self.opening.stop_requested() => how,
             _ = self.opening.progress.recovery.accepted.wait() => {
                 warn!("`cluster recover` was run: this member starts again as the only voter");
-                Stop::Orderly
+                StopMode::Orderly
             }
         }
     }

@@ -10,7 +10,7 @@ use super::{Builder, Error, Stopped};
 use crate::address::{Address, Url};
 use crate::console;
 use crate::driver::CoreHandle;
-use crate::member::Stop;
+use crate::member::StopMode;
 
 /// As much as a main thread has: opening a member replays its log.
 const STACK_BYTES: usize = 8 << 20;
@@ -62,7 +62,7 @@ impl Server {
     /// Hands leadership over, lets calls finish, closes the data directory, and removes it if it is
     /// temporary. Returns [`Stopped::Requested`], unless the member had stopped before.
     pub async fn shutdown(self) -> Stopped {
-        self.request(Stop::Orderly);
+        self.request(StopMode::Orderly);
         self.stopped().await
     }
 
@@ -99,14 +99,14 @@ impl Server {
     }
 
     /// Asks the member to stop. Only the first request counts.
-    pub(super) fn request(&self, how: Stop) {
+    pub(super) fn request(&self, how: StopMode) {
         self.launch.opening.stop.send_modify(|request| _ = request.get_or_insert(how));
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.request(Stop::Orderly);
+        self.request(StopMode::Orderly);
         // A panic of the thread is reported by `stopped`.
         let _ = self.thread.take().map(JoinHandle::join);
     }

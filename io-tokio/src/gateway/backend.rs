@@ -12,21 +12,21 @@ use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tower_service::Service;
 
-use crate::grpc::{Arrival, PartialMessages, Services};
+use crate::grpc::{PartialMessageSlot, PartialMessages, Services};
 
-type Answering = BoxFuture<'static, Response<Body>>;
+type ResponseFuture = BoxFuture<'static, Response<Body>>;
 
 #[derive(Clone)]
 pub(super) enum Backend {
     Member(Services),
     /// The store behind a proxy checks who may send what.
     #[cfg_attr(not(feature = "internal"), expect(dead_code, reason = "only the tools have one"))]
-    Proxy(Arc<dyn Fn(Request<Body>) -> Answering + Send + Sync>, PartialMessages),
+    Proxy(Arc<dyn Fn(Request<Body>) -> ResponseFuture + Send + Sync>, PartialMessages),
 }
 
 impl Backend {
     /// Starts counting the memory of an incoming message.
-    pub(super) fn arrival(&self) -> Arrival {
+    pub(super) fn arrival(&self) -> PartialMessageSlot {
         match self {
             Self::Member(services) => services.arrival(),
             Self::Proxy(_, partial_messages) => partial_messages.arrival(),
@@ -64,7 +64,7 @@ impl Backend {
 impl Service<Request<Body>> for Backend {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Either<<Services as Service<Request<Body>>>::Future, NeverError<Answering>>;
+    type Future = Either<<Services as Service<Request<Body>>>::Future, NeverError<ResponseFuture>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))

@@ -29,13 +29,13 @@ pub(super) struct Answers {
 }
 
 /// A call that failed before its first message.
-pub(super) struct Refused {
+pub(super) struct EarlyFailure {
     pub(super) status: Status,
     /// Whether the response would have been a stream. It then consists of the error.
     pub(super) is_stream: bool,
 }
 
-impl From<Status> for Refused {
+impl From<Status> for EarlyFailure {
     /// The error of a request that did not become a call.
     fn from(status: Status) -> Self {
         Self { status, is_stream: false }
@@ -44,8 +44,8 @@ impl From<Status> for Refused {
 
 impl Route {
     /// The error of a call to this method.
-    pub(super) fn refused(&self, status: Status) -> Refused {
-        Refused { status, is_stream: self.is_server_streaming }
+    pub(super) fn refused(&self, status: Status) -> EarlyFailure {
+        EarlyFailure { status, is_stream: self.is_server_streaming }
     }
 }
 
@@ -56,7 +56,7 @@ impl Gateway {
         route: &Route,
         caller: Caller,
         messages: S,
-    ) -> Result<Answers, Refused>
+    ) -> Result<Answers, EarlyFailure>
     where
         S: Stream<Item = Bytes> + Send + 'static,
     {

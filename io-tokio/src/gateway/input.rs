@@ -13,7 +13,7 @@ use tonic::Status;
 use super::convert::Converter;
 use super::json::Values;
 use super::shapes::Shape;
-use crate::grpc::Arrival;
+use crate::grpc::PartialMessageSlot;
 
 /// Timeout for a body that must be complete before the call starts.
 const WHOLE_BODY_MAX: Duration = Duration::from_secs(60);
@@ -23,7 +23,7 @@ const WHOLE_BODY_MAX: Duration = Duration::from_secs(60);
 pub(super) async fn read_all<B>(
     body: B,
     bytes_max: usize,
-    arrival: Arrival,
+    arrival: PartialMessageSlot,
 ) -> Result<Bytes, Status>
 where
     B: Body<Data = Bytes> + Unpin,
@@ -33,7 +33,11 @@ where
     tokio::time::timeout(WHOLE_BODY_MAX, collected).await.unwrap_or_else(late)
 }
 
-async fn collect<B>(mut body: B, bytes_max: usize, mut arrival: Arrival) -> Result<Bytes, Status>
+async fn collect<B>(
+    mut body: B,
+    bytes_max: usize,
+    mut arrival: PartialMessageSlot,
+) -> Result<Bytes, Status>
 where
     B: Body<Data = Bytes> + Unpin,
 {
@@ -71,7 +75,7 @@ where
 pub(super) async fn first(
     pieces: impl Stream<Item = Bytes>,
     bytes_max: usize,
-    arrival: Arrival,
+    arrival: PartialMessageSlot,
 ) -> Result<BytesMut, Status> {
     let mut input = Input::new(pieces, bytes_max, arrival);
     input.value().await.ok_or_else(|| Status::invalid_argument("unexpected EOF"))
@@ -84,7 +88,7 @@ pub(super) fn messages<S>(
     shape: &'static Shape,
     converter: Converter,
     bytes_max: usize,
-    arrival: Arrival,
+    arrival: PartialMessageSlot,
 ) -> impl Stream<Item = Bytes> + Send + 'static
 where
     S: Stream<Item = Bytes> + Send + 'static,
@@ -106,11 +110,11 @@ struct Input<S> {
     pieces: Pin<Box<S>>,
     values: Values,
     bytes_max: usize,
-    arrival: Arrival,
+    arrival: PartialMessageSlot,
 }
 
 impl<S: Stream<Item = Bytes>> Input<S> {
-    fn new(pieces: S, bytes_max: usize, arrival: Arrival) -> Self {
+    fn new(pieces: S, bytes_max: usize, arrival: PartialMessageSlot) -> Self {
         Self { pieces: Box::pin(pieces), values: Values::default(), bytes_max, arrival }
     }
 

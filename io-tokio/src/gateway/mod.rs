@@ -55,7 +55,7 @@ use tonic::{Code, Status};
 use crate::grpc::{FROM_GATEWAY, Services};
 use crate::transport::{CertifiedName, InputEnd};
 use backend::Backend;
-use call::{Answers, Refused};
+use call::{Answers, EarlyFailure};
 use convert::Converter;
 use routes::Route;
 
@@ -134,7 +134,10 @@ impl Gateway {
         name.is_some_and(|name| !name.0.is_empty()) && self.0.backend.is_auth_enabled()
     }
 
-    async fn answer_post(&self, mut request: Request<Incoming>) -> Result<Response<Body>, Refused> {
+    async fn answer_post(
+        &self,
+        mut request: Request<Incoming>,
+    ) -> Result<Response<Body>, EarlyFailure> {
         let route = find(request.uri().path())?;
         if request.method() != Method::POST {
             return Err(Status::unimplemented("Method Not Allowed").into());
@@ -159,7 +162,7 @@ impl Gateway {
         &self,
         route: &'static Route,
         request: Request<Incoming>,
-    ) -> Result<Answers, Refused> {
+    ) -> Result<Answers, EarlyFailure> {
         let caller = Caller::of(&request);
         let body = request.into_body();
         let bytes_max = self.0.json_bytes_max;

@@ -16,7 +16,7 @@ use serde_json::Value;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-use super::call::{Answers, Refused};
+use super::call::{Answers, EarlyFailure};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
@@ -53,8 +53,8 @@ fn marked(headers: &HeaderMap) -> HeaderMap {
 }
 
 /// Builds the response to a call that failed before its first message.
-pub(super) fn refused(refused: &Refused) -> Response<Body> {
-    let Refused { status, is_stream: true } = refused else { return refusal(&refused.status) };
+pub(super) fn refused(refused: &EarlyFailure) -> Response<Body> {
+    let EarlyFailure { status, is_stream: true } = refused else { return refusal(&refused.status) };
     let line = stream::iter([Ok::<_, Infallible>(Frame::data(error_line(status)))]);
     let mut answer = Response::new(Body::new(StreamBody::new(line)));
     *answer.status_mut() = http_code(status.code());
@@ -88,7 +88,7 @@ pub(super) fn misnamed() -> Response<Body> {
 }
 
 /// The whole response to a failed call as JSON.
-pub(super) fn error_text(refused: &Refused) -> Bytes {
+pub(super) fn error_text(refused: &EarlyFailure) -> Bytes {
     if refused.is_stream { error_line(&refused.status) } else { error(&refused.status) }
 }
 

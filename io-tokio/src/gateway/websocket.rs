@@ -23,7 +23,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 use tonic::body::Body;
 
-use super::call::Refused;
+use super::call::EarlyFailure;
 use super::{Caller, Gateway, find, input, reply};
 use crate::transport::Upgrade;
 
@@ -58,7 +58,7 @@ pub(super) fn accept<B>(gateway: &Gateway, request: &mut Request<B>) -> Option<R
         caller.metadata.insert(AUTHORIZATION.as_str(), token);
     }
     let conversation =
-        Conversation { gateway: gateway.clone(), path: request.uri().path().to_owned(), caller };
+        WebSocketCall { gateway: gateway.clone(), path: request.uri().path().to_owned(), caller };
     exit.take_over(conversation.run(hyper::upgrade::on(request)));
     Some(answer)
 }
@@ -71,13 +71,13 @@ fn bearer(headers: &HeaderMap) -> Option<tonic::metadata::AsciiMetadataValue> {
 }
 
 /// A call over a websocket.
-struct Conversation {
+struct WebSocketCall {
     gateway: Gateway,
     path: String,
     caller: Caller,
 }
 
-impl Conversation {
+impl WebSocketCall {
     async fn run(self, upgrade: OnUpgrade) {
         // The client has left.
         let Ok(upgraded) = upgrade.await else { return };
@@ -138,7 +138,7 @@ impl Conversation {
     async fn start(
         self,
         pieces: ReceiverStream<Bytes>,
-    ) -> Result<stream::BoxStream<'static, Bytes>, Refused> {
+    ) -> Result<stream::BoxStream<'static, Bytes>, EarlyFailure> {
         let route = find(&self.path)?;
         let bytes_max = self.gateway.0.json_bytes_max;
         let arrival = self.gateway.0.backend.arrival();

@@ -66,7 +66,7 @@ impl Drop for Admission {
 }
 
 /// A call that is not served.
-pub(super) struct TurnedDown {
+pub(super) struct Rejection {
     pub(super) status: Status,
     /// How long the error is held back.
     pub(super) delay: Duration,
@@ -79,7 +79,7 @@ impl ServiceContext {
         admission: &mut Admission,
         demand: &Demand,
         mut decision: Decision,
-    ) -> Result<Option<String>, TurnedDown> {
+    ) -> Result<Option<String>, Rejection> {
         if matches!(decision, Decision::Wait { .. }) {
             self.metrics.limit_delays.add(1);
         }
@@ -89,13 +89,13 @@ impl ServiceContext {
                 Decision::Wait { pause, .. } => pause,
                 Decision::Refuse(Refused { text, delay, .. }) => {
                     self.metrics.limit_refusals.add(1);
-                    return Err(TurnedDown { status: Status::resource_exhausted(text), delay });
+                    return Err(Rejection { status: Status::resource_exhausted(text), delay });
                 }
             };
             // A write must not be made long after its client has left.
             if tokio::time::timeout(pause, InputEnd::wait_here()).await.is_ok() {
                 let status = Status::cancelled("context canceled");
-                return Err(TurnedDown { status, delay: Duration::ZERO });
+                return Err(Rejection { status, delay: Duration::ZERO });
             }
             decision = admission.ask(demand);
         }

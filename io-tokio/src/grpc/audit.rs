@@ -25,7 +25,7 @@ use crate::driver::CoreHandle;
 use crate::logging::{AuditKeys, AuditLog, escape};
 
 /// The outcome of a call that succeeded.
-pub(super) struct Done {
+pub(super) struct CallSuccess {
     /// 0 if the answer has none.
     pub revision: i64,
     /// Whether the comparisons of a transaction held.
@@ -33,9 +33,9 @@ pub(super) struct Done {
 }
 
 /// A call in progress. Its line is written when this is dropped.
-pub(super) struct Audited(Box<Pending>);
+pub(super) struct AuditGuard(Box<PendingLine>);
 
-struct Pending {
+struct PendingLine {
     log: Arc<AuditLog>,
     line: Line,
     /// Those below the chosen prefixes.
@@ -83,7 +83,7 @@ impl ServiceContext {
         origin: &Origin,
         call: &'static str,
         key_accesses: &[KeyAccess],
-    ) -> Option<Audited> {
+    ) -> Option<AuditGuard> {
         let log = self.core.audit_log()?;
         let is_chosen = |key_access: &&KeyAccess| {
             let prefixes = match key_access.access {
@@ -96,7 +96,10 @@ impl ServiceContext {
         if key_accesses.is_empty() {
             return None;
         }
-        Some(Audited(Box::new(Pending { key_accesses, ..Pending::new(log, origin, call, "") })))
+        Some(AuditGuard(Box::new(PendingLine {
+            key_accesses,
+            ..PendingLine::new(log, origin, call, "")
+        })))
     }
 
     /// Begins the line of an administrator's change.
@@ -105,16 +108,16 @@ impl ServiceContext {
         origin: &Origin,
         call: &'static str,
         detail: impl FnOnce() -> String,
-    ) -> Option<Audited> {
-        let pending = Pending::new(self.core.audit_log()?, origin, call, &detail());
-        Some(Audited(Box::new(Pending { is_change: true, ..pending })))
+    ) -> Option<AuditGuard> {
+        let pending = PendingLine::new(self.core.audit_log()?, origin, call, &detail());
+        Some(AuditGuard(Box::new(PendingLine { is_change: true, ..pending })))
     }
 
     /// Begins the line of a revocation, if any writes are recorded: the lease may hold such keys.
-    pub(super) fn audit_revoke(&self, origin: &Origin, lease: i64) -> Option<Audited> {
+    pub(super) fn audit_revoke(&self, origin: &Origin, lease: i64) -> Option<AuditGuard> {
         let log = self.core.audit_log().filter(|log| !log.settings.write_prefixes.is_empty())?;
         let detail = format!("lease {lease:016x}");
-        Some(Audited(Box::new(Pending::new(log, origin, "LeaseRevoke", &detail))))
+        Some(AuditGuard(Box::new(PendingLine::new(log, origin, "LeaseRevoke", &detail))))
     }
 
     /// Like `audit_change`, and identifies the caller. That comes before the change, which may end
@@ -124,7 +127,7 @@ impl ServiceContext {
         call: &'static str,
         request: &Request<T>,
         describe: impl FnOnce(&T) -> String,
-    ) -> Option<Audited> {
+    ) -> Option<AuditGuard> {
         if !self.has_audit() {
             return None;
         }
@@ -135,7 +138,7 @@ impl ServiceContext {
 
 /// Runs a call whose answer has no revision, and records its outcome.
 pub(super) async fn record<T>(
-    audited: Option<Audited>,
+    audited: Option<AuditGuard>,
     call: impl Future<Output = Answer<T>>,
 ) -> Answer<T> {
     record_with_revision(audited, call, |_| 0).await
@@ -143,19 +146,19 @@ pub(super) async fn record<T>(
 
 /// Runs a call, and records its outcome.
 pub(super) async fn record_with_revision<T>(
-    audited: Option<Audited>,
+    audited: Option<AuditGuard>,
     call: impl Future<Output = Result<T, Status>>,
     revision: fn(&T) -> i64,
 ) -> Result<T, Status> {
     let answer = call.await;
     if let Some(audited) = audited {
-        let done = |answer| Done { revision: revision(answer), succeeded: None };
+        let done = |answer| CallSuccess { revision: revision(answer), succeeded: None };
         audited.end(answer.as_ref().map(done).map_err(Status::message));
     }
     answer
 }
 
-impl Pending {
+impl PendingLine {
     fn new(log: &Arc<AuditLog>, origin: &Origin, call: &'static str, detail: &str) -> Self {
         let user = escape(origin.user.as_bytes());
         let detail = escape(detail.as_bytes());
@@ -164,12 +167,12 @@ impl Pending {
     }
 }
 
-impl Audited {
+impl AuditGuard {
     /// Records the call with its outcome, or with the text of its error.
-    pub(super) fn end(mut self, result: Result<Done, &str>) {
+    pub(super) fn end(mut self, result: Result<CallSuccess, &str>) {
         let line = &mut self.0.line;
         match result {
-            Ok(Done { revision, succeeded }) => {
+            Ok(CallSuccess { revision, succeeded }) => {
                 line.result = Outcome::Ok;
                 line.revision = (revision != 0).then_some(revision);
                 line.succeeded = succeeded;
@@ -182,9 +185,9 @@ impl Audited {
     }
 }
 
-impl Drop for Audited {
+impl Drop for AuditGuard {
     fn drop(&mut self) {
-        let Pending { log, line, key_accesses, is_change } = &mut *self.0;
+        let PendingLine { log, line, key_accesses, is_change } = &mut *self.0;
         if let Some(taken) = line.succeeded {
             key_accesses
                 .retain(|key_access| key_access.branch.is_none_or(|branch| branch == taken));

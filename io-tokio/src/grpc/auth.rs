@@ -116,9 +116,9 @@ impl Auth for ServiceContext {
         &self,
         request: Request<pb::AuthenticateRequest>,
     ) -> Answer<pb::AuthenticateResponse> {
-        let visit = self.visit_login(&request);
+        let call = self.begin_login(&request);
         let answer = self.log_in(request.into_inner()).await;
-        visit.end_login(&answer);
+        call.end_login(&answer);
         answer
     }
 

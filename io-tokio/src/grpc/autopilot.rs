@@ -56,7 +56,7 @@ impl ServiceContext {
             let is_set = self.core.with_facts(|facts| facts.roster.is_retired(name)) == is_retired;
             let is_shown = current.retired.iter().any(|retired| retired == name) == is_retired;
             let is_late = Instant::now() >= deadline;
-            if is_set && (is_late || is_shown && asked.is_ok()) {
+            if is_set && (is_late || (is_shown && asked.is_ok())) {
                 return Ok(Response::new(current));
             }
             if is_late {

@@ -32,30 +32,30 @@ const PARTS_HERE_MAX: usize = 1_024;
 const URLS_MAX: usize = 1_024;
 
 /// A request whose parts are counted before it is decoded.
-pub(super) trait Encoded: Message + Default + Send + 'static {
+pub(super) trait CountedRequest: Message + Default + Send + 'static {
     /// Returns the number of its parts, or refuses too many; most requests have none.
     fn count_parts(_: &[u8], _: &Limits) -> Result<usize, Refusal> {
         Ok(0)
     }
 }
 
-impl Encoded for pb::RangeRequest {}
-impl Encoded for pb::PutRequest {}
-impl Encoded for pb::DeleteRangeRequest {}
+impl CountedRequest for pb::RangeRequest {}
+impl CountedRequest for pb::PutRequest {}
+impl CountedRequest for pb::DeleteRangeRequest {}
 
-impl Encoded for pb::TxnRequest {
+impl CountedRequest for pb::TxnRequest {
     fn count_parts(message: &[u8], limits: &Limits) -> Result<usize, Refusal> {
         check_encoded_txn(message, limits.txn_ops_max)
     }
 }
 
-impl Encoded for pb::MemberAddRequest {
+impl CountedRequest for pb::MemberAddRequest {
     fn count_parts(message: &[u8], _: &Limits) -> Result<usize, Refusal> {
         count_urls(message)
     }
 }
 
-impl Encoded for pb::MemberUpdateRequest {
+impl CountedRequest for pb::MemberUpdateRequest {
     fn count_parts(message: &[u8], _: &Limits) -> Result<usize, Refusal> {
         count_urls(message)
     }
@@ -69,7 +69,7 @@ fn count_urls(message: &[u8]) -> Result<usize, Refusal> {
 
 impl ServiceContext {
     /// Decodes the request in a message.
-    pub(super) async fn decode<Q: Encoded>(
+    pub(super) async fn decode<Q: CountedRequest>(
         &self,
         call: Request<Bytes>,
     ) -> Result<Request<Q>, Status> {
@@ -93,7 +93,7 @@ impl ServiceContext {
     }
 
     /// Decodes a message with many parts, if the caller is authenticated.
-    async fn decode_in_background<Q: Encoded>(
+    async fn decode_in_background<Q: CountedRequest>(
         &self,
         credentials: &Credentials,
         message: Bytes,

@@ -49,7 +49,7 @@ struct Queue {
     bounds: Bounds,
     /// Number of current turns, by connection.
     running: BTreeMap<ConnectionNumber, usize>,
-    lines: BTreeMap<Requester, VecDeque<Waiting>>,
+    lines: BTreeMap<Requester, VecDeque<Waiter>>,
     waiting: usize,
     /// Counts arrivals and turns.
     count: u64,
@@ -59,9 +59,9 @@ struct Queue {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct Waiter {
     number: u64,
-    begins: oneshot::Sender<Turn>,
+    turn_sender: oneshot::Sender<Turn>,
 }
 
 /// A turn, which ends when this is dropped.
@@ -103,9 +103,9 @@ impl FairQueue {
         connection: ConnectionNumber,
         user: Option<&str>,
     ) -> Result<Turn, Refusal> {
-        let (begins, begun) = oneshot::channel();
-        self.lock().take_in((connection, user.map(str::to_owned)), begins, self)?;
-        begun.await.map_err(|_| Refusal::Stopped)
+        let (turn_sender, turn_receiver) = oneshot::channel();
+        self.lock().enqueue((connection, user.map(str::to_owned)), turn_sender, self)?;
+        turn_receiver.await.map_err(|_| Refusal::Stopped)
     }
 
     fn end(&self, connection: ConnectionNumber) {
@@ -121,21 +121,25 @@ impl FairQueue {
 }
 
 impl Queue {
-    fn take_in(
+    fn enqueue(
         &mut self,
-        payer: Requester,
-        begins: oneshot::Sender<Turn>,
+        requester: Requester,
+        turn_sender: oneshot::Sender<Turn>,
         queue: &FairQueue,
     ) -> Result<(), Refusal> {
-        if self.is_full(payer.0) {
-            self.forget_those_who_left();
-            if self.is_full(payer.0) {
+        let (connection, _) = requester;
+        if self.is_full(connection) {
+            self.remove_cancelled();
+            if self.is_full(connection) {
                 return Err(Refusal::RequestTooManyRequests);
             }
         }
         self.count += 1;
         self.waiting += 1;
-        self.lines.entry(payer).or_default().push_back(Waiting { number: self.count, begins });
+        self.lines
+            .entry(requester)
+            .or_default()
+            .push_back(Waiter { number: self.count, turn_sender });
         self.give_turns(queue);
         Ok(())
     }
@@ -148,9 +152,9 @@ impl Queue {
         self.waiting >= most || own.sum::<usize>() >= most.div_ceil(4)
     }
 
-    fn forget_those_who_left(&mut self) {
+    fn remove_cancelled(&mut self) {
         self.lines.retain(|_, line| {
-            line.retain(|waiting| !waiting.begins.is_closed());
+            line.retain(|waiting| !waiting.turn_sender.is_closed());
             !line.is_empty()
         });
         self.waiting = self.lines.values().map(VecDeque::len).sum();
@@ -159,16 +163,17 @@ impl Queue {
     /// Gives turns to waiting jobs while the limits allow it.
     fn give_turns(&mut self, queue: &FairQueue) {
         while self.running.values().sum::<usize>() < self.bounds.at_once {
-            let Some((payer, begins)) = self.next() else { return };
-            let turn = Turn { connection: payer.0, queue: Some(queue.clone()) };
-            if let Err(mut unwanted) = begins.send(turn) {
+            let Some((requester, turn_sender)) = self.next() else { return };
+            let (connection, _) = requester;
+            let turn = Turn { connection, queue: Some(queue.clone()) };
+            if let Err(mut unwanted) = turn_sender.send(turn) {
                 // Dropping the turn would lock the queue again, which is locked here.
                 unwanted.queue = None;
-                self.forget_those_who_left();
+                self.remove_cancelled();
                 continue;
             }
-            *self.running.entry(payer.0).or_default() += 1;
-            self.remember(payer);
+            *self.running.entry(connection).or_default() += 1;
+            self.record_turn(requester);
         }
     }
 
@@ -184,17 +189,17 @@ impl Queue {
                 + by_user.copied().unwrap_or(0);
             (last, line.front().map(|first| first.number))
         });
-        let payer = next?.0.clone();
-        let line = self.lines.get_mut(&payer)?;
+        let requester = next?.0.clone();
+        let line = self.lines.get_mut(&requester)?;
         let first = line.pop_front()?;
         if line.is_empty() {
-            self.lines.remove(&payer);
+            self.lines.remove(&requester);
         }
         self.waiting -= 1;
-        Some((payer, first.begins))
+        Some((requester, first.turn_sender))
     }
 
-    fn remember(&mut self, (connection, user): Requester) {
+    fn record_turn(&mut self, (connection, user): Requester) {
         if self.lines.is_empty() || self.connections.len().max(self.users.len()) >= CACHED_MAX {
             self.connections.clear();
             self.users.clear();
@@ -243,9 +248,9 @@ mod tests {
         while order.len() < waiting.len() {
             drop(turn);
             let mut left = (0..waiting.len()).filter(|place| !order.contains(place));
-            let begun = left
+            let turn_receiver = left
                 .find_map(|place| Some((place, waiting[place].as_mut().now_or_never()?.unwrap())));
-            let (place, next) = begun.expect("somebody has the turn");
+            let (place, next) = turn_receiver.expect("somebody has the turn");
             order.push(place);
             turn = next;
         }

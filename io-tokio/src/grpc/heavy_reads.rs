@@ -132,7 +132,7 @@ fn keys_looked_at(view: &View, request: &pb::RangeRequest) -> i64 {
 
 /// Whether a range may be read on a serving thread, in pieces if it is large.
 pub(super) fn is_read_in_pieces(view: &View, request: &pb::RangeRequest) -> bool {
-    request.range_end.is_empty() || is_current(view, request) && reads::is_in_order(request)
+    request.range_end.is_empty() || (is_current(view, request) && reads::is_in_order(request))
 }
 
 /// Allows a read to hold so many bytes, of which `held` are in use.

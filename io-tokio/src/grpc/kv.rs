@@ -8,8 +8,8 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::kv_server::Kv;
 use tonic::{Request, Response, Status};
 
-use super::audit::Done;
-use super::read_scheduling::{Reading as _, answers, chunk_bytes_aim};
+use super::audit::CallSuccess;
+use super::read_scheduling::{ReadRequest as _, answers, chunk_bytes_aim};
 use super::reply_memory::ResponseBody;
 use super::trace::{self, CallSummary, Trace};
 use super::{Answer, Answers, ServiceContext, answer_of, ask, reads, span};
@@ -28,30 +28,25 @@ impl Kv for ServiceContext {
         request: Request<pb::RangeRequest>,
     ) -> Answer<Self::RangeStreamStream> {
         let _span = self.inner_span("range_streaming", &request, span::of_range);
-        let (mut visit, request) = self.visit("RangeStream", request, Demand::of_range).await?;
+        let (mut call, request) = self.admit_call("RangeStream", request, Demand::of_range).await?;
         let beginning = async {
             reads::check_range_stream(&request)?;
             let view =
-                request.authenticated_view(self, &visit.credentials, &mut Waits::default()).await?;
+                request.authenticated_view(self, &call.credentials, &mut Waits::default()).await?;
             self.metrics.ranges.add(1);
             let chunks = reads::chunks(&view, &request, chunk_bytes_aim(self))?;
             let reservation = self.replies.reservation(true)?;
-            Ok((
-                reads::revision(&view),
-                chunks,
-                reservation,
-                self.reader(&visit.credentials).await?,
-            ))
+            Ok((reads::revision(&view), chunks, reservation, self.reader(&call.credentials).await?))
         };
         let begun: Result<_, Status> = beginning.await;
-        let (revision, chunks, reservation, who) = begun.inspect_err(|it| visit.fail(it))?;
-        visit.succeed(Done { revision: revision.get(), succeeded: None });
+        let (revision, chunks, reservation, who) = begun.inspect_err(|it| call.fail(it))?;
+        call.succeed(CallSuccess { revision: revision.get(), succeeded: None });
         let context = self.clone();
         let messages = answers(self.clone(), chunks, reservation).map(move |message| {
             context.check_still(&who, |auth_store, who| {
                 permission_check::check_range(auth_store, who, &request)
             })?;
-            message.inspect(|chunk| visit.read(chunk.len()))
+            message.inspect(|chunk| call.count_response_bytes(chunk.len()))
         });
         let mut answer: Response<Self::RangeStreamStream> =
             Response::new(Box::pin(stream::empty()));
@@ -90,11 +85,11 @@ impl ServiceContext {
         request: Request<pb::RangeRequest>,
     ) -> Answer<pb::RangeResponse> {
         let _span = self.inner_span("range", &request, span::of_range);
-        let (mut visit, request) = self.visit("Range", request, Demand::of_range).await?;
-        reads::check_range(&request).inspect_err(|status| visit.fail(status))?;
+        let (mut call, request) = self.admit_call("Range", request, Demand::of_range).await?;
+        reads::check_range(&request).inspect_err(|status| call.fail(status))?;
         let mut trace = Trace::of_read("range", "/etcdserverpb.KV/Range", "read-only range ");
-        let answer = self.answer_read(&visit.credentials, &request, &mut trace).await;
-        let took = visit.end_traced(self, &trace, &answer, |answer, bytes| {
+        let answer = self.answer_read(&call.credentials, &request, &mut trace).await;
+        let took = call.end_traced(self, &trace, &answer, |answer, bytes| {
             trace::of_range(&request, answer, bytes)
         });
         self.metrics.work.note_range(answer.is_ok(), took);
@@ -106,14 +101,13 @@ impl ServiceContext {
         request: Request<pb::PutRequest>,
     ) -> Answer<pb::PutResponse> {
         let _span = self.inner_span("put", &request, span::of_put);
-        let (mut visit, put) = self.visit("Put", request, Demand::of_put).await?;
+        let (mut call, put) = self.admit_call("Put", request, Demand::of_put).await?;
         let mut trace = Trace::of_write("put", "/etcdserverpb.KV/Put");
         let key = put.key.clone();
         let value_bytes = put.value.len();
-        let answer =
-            self.timed_request(&visit.credentials, Write::Put(put), &mut trace.waits).await;
+        let answer = self.timed_request(&call.credentials, Write::Put(put), &mut trace.waits).await;
         let answer = answer.and_then(|it| answer_of!(Put, it));
-        visit.end_traced(self, &trace, &answer, |_, bytes| CallSummary {
+        call.end_traced(self, &trace, &answer, |_, bytes| CallSummary {
             request: format!("key:\"{}\" value_size:{value_bytes}", key.escape_ascii()),
             request_bytes: key.len() + value_bytes,
             response_bytes: bytes,
@@ -127,14 +121,14 @@ impl ServiceContext {
         request: Request<pb::DeleteRangeRequest>,
     ) -> Answer<pb::DeleteRangeResponse> {
         let _span = self.inner_span("delete_range", &request, span::of_delete);
-        let (mut visit, delete) = self.visit("DeleteRange", request, Demand::of_delete).await?;
+        let (mut call, delete) = self.admit_call("DeleteRange", request, Demand::of_delete).await?;
         let mut trace = Trace::of_write("delete_range", "/etcdserverpb.KV/DeleteRange");
         let key = delete.key.clone();
         let end = delete.range_end.clone();
         let delete = Write::DeleteRange(delete);
         let answer: Answer<pb::DeleteRangeResponse> =
-            self.write(&visit.credentials, delete, &mut trace.waits).await;
-        visit.end_traced(self, &trace, &answer, |answer, bytes| CallSummary {
+            self.write(&call.credentials, delete, &mut trace.waits).await;
+        call.end_traced(self, &trace, &answer, |answer, bytes| CallSummary {
             request: format!("key:\"{}\" range_end:\"{}\"", key.escape_ascii(), end.escape_ascii()),
             request_bytes: key.len() + end.len(),
             response_count: answer.map_or(0, |answer| answer.deleted),
@@ -149,22 +143,21 @@ impl ServiceContext {
         request: Request<pb::TxnRequest>,
     ) -> Answer<pb::TxnResponse> {
         let _span = self.inner_span("txn", &request, span::of_txn);
-        let (mut visit, request) = self.visit("Txn", request, Demand::of_txn).await?;
+        let (mut call, request) = self.admit_call("Txn", request, Demand::of_txn).await?;
         let parts = trace::parts(&request);
         let method = "/etcdserverpb.KV/Txn";
         let (trace, answer) = if reads::is_read_only(&request) {
             let mut trace = Trace::of_read("txn", method, "read-only txn ");
-            reads::check_txn(&request, self.limits.txn_ops_max).inspect_err(|it| visit.fail(it))?;
-            let answer = self.answer_read(&visit.credentials, &request, &mut trace).await;
+            reads::check_txn(&request, self.limits.txn_ops_max).inspect_err(|it| call.fail(it))?;
+            let answer = self.answer_read(&call.credentials, &request, &mut trace).await;
             (trace, answer)
         } else {
             let mut trace = Trace::of_write("txn", method);
-            let answer =
-                self.write(&visit.credentials, Write::Txn(request), &mut trace.waits).await;
+            let answer = self.write(&call.credentials, Write::Txn(request), &mut trace.waits).await;
             (trace, answer)
         };
-        answer.iter().for_each(|answer| visit.follow(answer));
-        visit.end_traced(self, &trace, &answer, |_, bytes| trace::of_txn(parts, bytes));
+        answer.iter().for_each(|answer| call.record_txn_branches(answer));
+        call.end_traced(self, &trace, &answer, |_, bytes| trace::of_txn(parts, bytes));
         answer
     }
 }

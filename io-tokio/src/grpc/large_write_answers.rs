@@ -28,7 +28,7 @@ use crate::metrics::Waits;
 use crate::status::{read_status, status};
 
 /// The response to a write.
-pub(super) trait Written: Message + Default + 'static {
+pub(super) trait WriteResponse: Message + Default + 'static {
     /// Takes it out of the core's response.
     fn of(response: Response) -> Option<Self>;
 
@@ -41,7 +41,7 @@ pub(super) trait Written: Message + Default + 'static {
     }
 }
 
-impl Written for pb::DeleteRangeResponse {
+impl WriteResponse for pb::DeleteRangeResponse {
     fn of(response: Response) -> Option<Self> {
         if let Response::DeleteRange(answer) = response { Some(answer) } else { None }
     }
@@ -51,7 +51,7 @@ impl Written for pb::DeleteRangeResponse {
     }
 }
 
-impl Written for pb::TxnResponse {
+impl WriteResponse for pb::TxnResponse {
     fn of(response: Response) -> Option<Self> {
         if let Response::Txn(answer) = response { Some(answer) } else { None }
     }
@@ -65,13 +65,13 @@ impl Written for pb::TxnResponse {
     }
 }
 
-fn into_written<A: Written>(response: Response) -> Result<A, Status> {
+fn into_written<A: WriteResponse>(response: Response) -> Result<A, Status> {
     A::of(response).ok_or_else(|| Status::internal("the response does not match the request"))
 }
 
 impl ServiceContext {
     /// Executes a write and returns its complete response.
-    pub(super) async fn write<A: Written>(
+    pub(super) async fn write<A: WriteResponse>(
         &self,
         credentials: &Credentials,
         request: Request,
@@ -88,7 +88,7 @@ impl ServiceContext {
         }
     }
 
-    async fn complete<A: Written>(
+    async fn complete<A: WriteResponse>(
         &self,
         answer: Box<DeferredAnswer>,
     ) -> Result<tonic::Response<A>, Status> {

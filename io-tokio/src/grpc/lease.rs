@@ -26,13 +26,13 @@ impl Lease for ServiceContext {
         request: Request<pb::LeaseGrantRequest>,
     ) -> Answer<pb::LeaseGrantResponse> {
         let _span = self.inner_span("lease_grant", &request, span::of_grant);
-        let (mut visit, grant) = self.visit("LeaseGrant", request, Demand::of_grant).await?;
-        let answer = self.request(&visit.credentials, Write::LeaseGrant(grant)).await;
+        let (mut call, grant) = self.admit_call("LeaseGrant", request, Demand::of_grant).await?;
+        let answer = self.request(&call.credentials, Write::LeaseGrant(grant)).await;
         let answer = answer.and_then(|it| answer_of!(LeaseGrant, it));
         if let Ok(granted) = &answer {
-            visit.grant(LeaseId(granted.get_ref().id));
+            call.record_grant(LeaseId(granted.get_ref().id));
         }
-        visit.end(&answer);
+        call.end(&answer);
         answer
     }
 
@@ -41,11 +41,12 @@ impl Lease for ServiceContext {
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Answer<pb::LeaseRevokeResponse> {
         let _span = self.inner_span("lease_revoke", &request, span::of_revoke);
-        let (mut visit, revoke) = self.visit("LeaseRevoke", request, |_| Demand::default()).await?;
-        visit.audited = self.audit_revoke(&visit.origin, revoke.id);
-        let answer = self.request(&visit.credentials, Write::LeaseRevoke(revoke)).await;
+        let (mut call, revoke) =
+            self.admit_call("LeaseRevoke", request, |_| Demand::default()).await?;
+        call.audited = self.audit_revoke(&call.origin, revoke.id);
+        let answer = self.request(&call.credentials, Write::LeaseRevoke(revoke)).await;
         let answer = answer.and_then(|it| answer_of!(LeaseRevoke, it));
-        visit.end(&answer);
+        call.end(&answer);
         answer
     }
 
@@ -120,8 +121,8 @@ impl KeepAlives {
             answer = self.context.request(&self.credentials, renewal) => answer,
             end = self.until_sent_away() => Err(end),
         };
-        let mut visit = self.context.visit_of(self.origin.clone(), "LeaseKeepAlive");
-        let answer = answer.inspect_err(|status| visit.fail(status))?;
+        let mut call = self.context.new_call_context(self.origin.clone(), "LeaseKeepAlive");
+        let answer = answer.inspect_err(|status| call.fail(status))?;
         let answer = answer_of!(LeaseKeepAlive, answer)?.into_inner();
         method.inspect(|method| self.context.metrics.calls.sent(*method));
         Ok(answer)

@@ -111,19 +111,19 @@ impl PartialMessages {
     }
 
     /// A message of which nothing has arrived yet.
-    pub(crate) fn arrival(&self) -> Arrival {
-        Arrival { partial_messages: self.clone(), held: None }
+    pub(crate) fn arrival(&self) -> PartialMessageSlot {
+        PartialMessageSlot { partial_messages: self.clone(), held: None }
     }
 }
 
 /// A call's incomplete message; the call's messages follow each other.
 #[derive(Debug)]
-pub(crate) struct Arrival {
+pub(crate) struct PartialMessageSlot {
     partial_messages: PartialMessages,
     held: Option<(u64, Arc<PartState>)>,
 }
 
-impl Arrival {
+impl PartialMessageSlot {
     /// Notes that data has arrived, and how many bytes are held until there is more.
     pub(crate) fn hold(&mut self, bytes: usize) {
         if bytes == 0 && self.held.is_none() {
@@ -160,23 +160,23 @@ impl Arrival {
     }
 }
 
-impl Drop for Arrival {
+impl Drop for PartialMessageSlot {
     fn drop(&mut self) {
         self.hold(0);
     }
 }
 
 /// A body of gRPC messages; it fails when a message is refused.
-pub(super) struct Arriving<B> {
+pub(super) struct BoundedRequestBody<B> {
     body: B,
     message_bytes_max: usize,
-    arrival: Arrival,
+    arrival: PartialMessageSlot,
     part: Framing,
     /// The first frame of a message that is too large, and when the decoder may see it.
     oversized: Option<(Frame<Bytes>, Pin<Box<Sleep>>)>,
 }
 
-impl<B> Arriving<B> {
+impl<B> BoundedRequestBody<B> {
     pub(super) fn new(
         body: B,
         message_bytes_max: usize,
@@ -212,7 +212,7 @@ impl<B> Arriving<B> {
     }
 }
 
-impl<B> Body for Arriving<B>
+impl<B> Body for BoundedRequestBody<B>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Into<StdError>,
@@ -297,7 +297,7 @@ mod tests {
 
     use super::*;
 
-    fn is_refused(arrival: &Arrival) -> bool {
+    fn is_refused(arrival: &PartialMessageSlot) -> bool {
         let waiting = arrival.or_refused(pending::<()>()).now_or_never();
         waiting.is_some_and(|refused| {
             refused.is_err_and(|status| status.code() == tonic::Code::ResourceExhausted)
@@ -369,7 +369,8 @@ mod tests {
     /// When the beginning of a message of so many bytes is passed on.
     async fn passed_on(partial_messages: &PartialMessages, bytes: u32) -> Instant {
         let head = [&[0], &bytes.to_be_bytes()[..]].concat();
-        let mut body = Arriving::new(Full::new(Bytes::from(head)), 1_000, partial_messages);
+        let mut body =
+            BoundedRequestBody::new(Full::new(Bytes::from(head)), 1_000, partial_messages);
         assert!(body.frame().await.expect("there is a frame").is_ok());
         Instant::now()
     }

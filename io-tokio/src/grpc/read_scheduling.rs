@@ -26,7 +26,7 @@ const HAD_TURN: &str = "wait for a turn among reads that take long";
 const WAITED: &str = "wait for room for the response, and assemble it";
 
 /// A read-only request: a range, or a transaction of ranges.
-pub(super) trait Reading: Sync {
+pub(super) trait ReadRequest: Sync {
     type Answer: Message + Default;
 
     /// Whether the state that this member has applied will do, even if it is stale.
@@ -62,7 +62,7 @@ pub(super) trait Reading: Sync {
 impl ServiceContext {
     /// Responds at once if there is memory for the response. Otherwise the request waits for its
     /// turn, and is then read from a view of that time.
-    pub(super) async fn answer_read<R: Reading>(
+    pub(super) async fn answer_read<R: ReadRequest>(
         &self,
         credentials: &Credentials,
         request: &R,
@@ -102,7 +102,7 @@ impl ServiceContext {
     }
 }
 
-impl Reading for pb::RangeRequest {
+impl ReadRequest for pb::RangeRequest {
     type Answer = pb::RangeResponse;
 
     fn is_serializable(&self) -> bool {
@@ -182,7 +182,7 @@ impl Reading for pb::RangeRequest {
     }
 }
 
-impl Reading for pb::TxnRequest {
+impl ReadRequest for pb::TxnRequest {
     type Answer = pb::TxnResponse;
 
     fn is_serializable(&self) -> bool {

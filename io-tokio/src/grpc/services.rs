@@ -38,12 +38,12 @@ use tower::service_fn;
 use tower_service::Service;
 
 use super::backup::BackupService;
+use super::call_context::CallContext;
 use super::callers::{Caller, library_of};
 use super::gateways::{FollowedStream, Gateways};
-use super::partial_messages::{Arrival, Arriving};
+use super::partial_messages::{BoundedRequestBody, PartialMessageSlot};
 use super::preconditions::{Preconditions, leader_lost, leader_need, requires_leader};
 use super::unary::PeekedBody;
-use super::visit::Visit;
 use super::{AsBytes, Credentials, ServiceContext, UsageService, reply_memory, unary};
 use crate::backup::Control;
 use crate::driver::CoreHandle;
@@ -80,7 +80,7 @@ const SENT_BYTES_MAX: usize = (1 << 31) - 1;
 /// A request about usage has at most a prefix or a limit.
 const USAGE_REQUEST_BYTES_MAX: usize = 4 << 10;
 
-type Answering = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
 impl Services {
     /// Creates the services over one context.
@@ -151,7 +151,7 @@ impl Inner {
     ) -> Result<tonic::Request<Bytes>, Response<Body>> {
         let most = self.context.limits.message_bytes_max;
         let partial_messages = &self.context.partial_messages;
-        let request = request.map(|body| Arriving::new(body, most, partial_messages));
+        let request = request.map(|body| BoundedRequestBody::new(body, most, partial_messages));
         let mut received = None;
         let keep = service_fn(|call| {
             received = Some(call);
@@ -163,10 +163,10 @@ impl Inner {
     }
 
     /// Passes a call to the generated server of its service.
-    fn dispatch(&self, request: Request<Body>) -> Result<Answering, Status> {
+    fn dispatch(&self, request: Request<Body>) -> Result<ResponseFuture, Status> {
         let most = self.context.limits.message_bytes_max;
         let partial_messages = &self.context.partial_messages;
-        let request = request.map(|body| Arriving::new(body, most, partial_messages));
+        let request = request.map(|body| BoundedRequestBody::new(body, most, partial_messages));
         let path = request.uri().path();
         Ok(match path.split('/').nth(1).unwrap_or_default() {
             "etcdserverpb.KV" => self.kv.clone().call(request),
@@ -195,7 +195,7 @@ impl Services {
     }
 
     /// Starts counting the memory of an incoming message.
-    pub(crate) fn arrival(&self) -> Arrival {
+    pub(crate) fn arrival(&self) -> PartialMessageSlot {
         self.0.context.partial_messages.arrival()
     }
 
@@ -239,7 +239,7 @@ impl Services {
         heavy.run(work).await
     }
 
-    fn begin(&self, request: Request<Body>) -> Result<Answering, Status> {
+    fn begin(&self, request: Request<Body>) -> Result<ResponseFuture, Status> {
         match request.uri().path() {
             "/etcdserverpb.KV/Range" => unary!(self, request, answer_range),
             "/etcdserverpb.KV/Put" => unary!(self, request, answer_put),
@@ -271,12 +271,14 @@ impl Services {
         let _stream = caller.and_then(|it| inner.gateways.follow(it, request.extensions_mut()));
         let ending = wants_leader.then(|| {
             let library = library_of(request.headers());
-            Box::pin(leader_lost(inner.context.clone(), leader_need(&request), library)) as Ending
+            Box::pin(leader_lost(inner.context.clone(), leader_need(&request), library))
+                as LeaderLossFuture
         });
-        let name = method.map(|method| METHODS[method].name).filter(|it| !has_own_visit(it));
-        let visit =
-            name.map(|it| inner.context.arrive(it, request.headers(), request.extensions()));
-        let visit = visit.map(Box::new);
+        let name = method.map(|method| METHODS[method].name).filter(|it| !has_own_call_context(it));
+        let call_context = name.map(|it| {
+            inner.context.begin_unlimited_call(it, request.headers(), request.extensions())
+        });
+        let call_context = call_context.map(Box::new);
         let answering = match caller {
             _ if method.is_none() => refused(nowhere(request.uri().path())),
             Some(caller) if caller.needs_screening(core) => {
@@ -287,19 +289,27 @@ impl Services {
         };
         let since = Instant::now();
         let is_over = false;
-        let record =
-            |method| CallRecord { calls, method, since, span, visit, ending, is_over, _stream };
+        let record = |method| CallRecord {
+            calls,
+            method,
+            since,
+            span,
+            call_context,
+            ending,
+            is_over,
+            _stream,
+        };
         let caller = caller.filter(|it| !it.kind.is_stream()).map(|it| (it, core.clone()));
         Counted { answering, caller, record: method.map(record) }
     }
 
-    fn admit(&self, kind: CallKind, request: Request<Body>) -> Answering {
+    fn admit(&self, kind: CallKind, request: Request<Body>) -> ResponseFuture {
         let checked = self.0.preconditions.check(&self.0.context, kind, &request);
         checked.map_err(status).and_then(|()| self.begin(request)).unwrap_or_else(refused)
     }
 
     /// A gateway gets its report also with a refusal, as from a member without a leader.
-    fn admit_and_report(&self, kind: CallKind, request: Request<Body>) -> Answering {
+    fn admit_and_report(&self, kind: CallKind, request: Request<Body>) -> ResponseFuture {
         let Some(report) = self.0.gateways.handle_probe(&self.0.context.core, request.headers())
         else {
             return self.admit(kind, request);
@@ -311,7 +321,7 @@ impl Services {
     }
 
     /// Admits a call to a member in trouble, or sends it away.
-    fn screen(self, caller: Caller, kind: CallKind, request: Request<Body>) -> Answering {
+    fn screen(self, caller: Caller, kind: CallKind, request: Request<Body>) -> ResponseFuture {
         Box::pin(async move {
             match caller.screen(&self.0.context, request).await {
                 Ok(request) => self.admit(kind, request).await,
@@ -322,13 +332,13 @@ impl Services {
 }
 
 /// Whether a method counts its calls itself, or its steps do, with their keys and bytes.
-fn has_own_visit(method: &str) -> bool {
+fn has_own_call_context(method: &str) -> bool {
     matches!(method, "Range" | "RangeStream" | "Put" | "DeleteRange" | "Txn" | "Watch")
         || matches!(method, "LeaseGrant" | "LeaseRevoke" | "LeaseKeepAlive" | "Authenticate")
         || matches!(method, "Lock" | "Unlock" | "Campaign" | "Proclaim" | "Leader" | "Resign")
 }
 
-fn refused(status: Status) -> Answering {
+fn refused(status: Status) -> ResponseFuture {
     Box::pin(std::future::ready(Ok(status.into_http())))
 }
 
@@ -372,7 +382,7 @@ fn nowhere(path: &str) -> Status {
 
 /// A call in progress, whose result is counted.
 pub struct Counted {
-    answering: Answering,
+    answering: ResponseFuture,
     /// Taken at the first poll, because a call that is answered at once needs no ending.
     caller: Option<(Caller, CoreHandle)>,
     record: Option<CallRecord>,
@@ -387,7 +397,7 @@ impl Future for Counted {
         if let (Some((caller, core)), Some(record)) = (caller.take(), record.as_mut())
             && answer.is_pending()
         {
-            record.ending = caller.ending(&core).map(|it| Box::pin(it) as Ending);
+            record.ending = caller.ending(&core).map(|it| Box::pin(it) as LeaderLossFuture);
         }
         let answer = match (answer, record) {
             (Poll::Ready(answer), _) => answer,
@@ -408,14 +418,14 @@ struct CallRecord {
     method: usize,
     since: Instant,
     span: Option<SpanContext>,
-    visit: Option<Box<Visit>>,
+    call_context: Option<Box<CallContext>>,
     /// Ends a stream at the loss of a leader that it requires. Other calls have [`Caller::ending`].
-    ending: Option<Ending>,
+    ending: Option<LeaderLossFuture>,
     is_over: bool,
     _stream: Option<Box<FollowedStream>>,
 }
 
-type Ending = Pin<Box<dyn Future<Output = Status> + Send>>;
+type LeaderLossFuture = Pin<Box<dyn Future<Output = Status> + Send>>;
 
 impl CallRecord {
     fn poll_ending(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
@@ -436,17 +446,18 @@ impl CallRecord {
     /// Counts the result. A response that is only trailers has its code in the header; any other
     /// unary response is a success; a stream has its code at the end.
     fn count_result(mut self, answer: Response<Body>) -> Response<Body> {
-        if let Some(visit) = &mut self.visit
+        if let Some(call_context) = &mut self.call_context
             && let Some(status) = Status::from_header_map(answer.headers())
         {
-            visit.fail(&status);
+            call_context.fail(&status);
         }
         match code_of(answer.headers()) {
             Some(code) => self.end(code),
             None if METHODS[self.method].kind == CallKind::Unary => self.end(Code::Ok),
             None => {
                 let code = Code::Cancelled;
-                return answer.map(|body| Body::new(Streaming { record: self, code, body }));
+                return answer
+                    .map(|body| Body::new(CountedStreamBody { record: self, code, body }));
             }
         }
         answer
@@ -478,13 +489,13 @@ fn code_of(headers: &HeaderMap) -> Option<Code> {
 }
 
 /// The body of a stream, whose end is counted. If it is dropped before, the call was cancelled.
-struct Streaming {
+struct CountedStreamBody {
     record: CallRecord,
     code: Code,
     body: Body,
 }
 
-impl Streaming {
+impl CountedStreamBody {
     /// Ends the stream early with this status.
     fn end(&mut self, status: &Status) -> Frame<Bytes> {
         self.code = status.code();
@@ -496,7 +507,7 @@ impl Streaming {
     }
 }
 
-impl http_body::Body for Streaming {
+impl http_body::Body for CountedStreamBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -513,8 +524,8 @@ impl http_body::Body for Streaming {
         {
             self.code = code;
         }
-        if let (Some(visit), Some(Ok(frame))) = (&mut self.record.visit, &frame) {
-            visit.read(frame.data_ref().map_or(0, Bytes::len));
+        if let (Some(call_context), Some(Ok(frame))) = (&mut self.record.call_context, &frame) {
+            call_context.count_response_bytes(frame.data_ref().map_or(0, Bytes::len));
         }
         Poll::Ready(frame)
     }
@@ -524,7 +535,7 @@ impl http_body::Body for Streaming {
     }
 }
 
-impl Drop for Streaming {
+impl Drop for CountedStreamBody {
     fn drop(&mut self) {
         self.record.end(self.code);
     }

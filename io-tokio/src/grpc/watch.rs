@@ -24,7 +24,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::callers::StreamCaller;
 use super::gateways::FollowedWatches;
-use super::watch_visits::{self, Creations, OpenWatches};
+use super::watch_admission::{self, OpenWatches, WatchAdmitter};
 use super::{Answers, Credentials, ServiceContext, origin};
 use crate::driver::{StreamEntry, WatchStream};
 use crate::metrics::Calls;
@@ -43,7 +43,7 @@ impl Watch for ServiceContext {
         let stream = self.core.open_stream(self.limits.message_bytes_max).map_err(status)?;
         let method = Calls::find("/etcdserverpb.Watch/Watch");
         let origin = origin::here(request.metadata().as_ref(), <_>::default());
-        let (creations, watches) = watch_visits::begin(origin);
+        let (admitter, watches) = watch_admission::begin(origin);
         let caller = request.extensions().get::<StreamCaller>();
         let sending_away = caller.map(|caller| {
             let end = caller.until_watches_end(self.core.clone());
@@ -51,7 +51,7 @@ impl Watch for ServiceContext {
             tokio::spawn(end.map(move |()| entry.send_away()))
         });
         let followed = request.extensions().get().cloned().unwrap_or_default();
-        let listening = listen(self.clone(), request, stream.entry().clone(), creations, method);
+        let listening = listen(self.clone(), request, stream.entry().clone(), admitter, method);
         Ok(Response::new(Box::pin(Frames {
             stream,
             watches,
@@ -71,7 +71,7 @@ async fn listen(
     context: ServiceContext,
     request: Request<Streaming<pb::WatchRequest>>,
     entry: StreamEntry,
-    creations: Creations,
+    admitter: WatchAdmitter,
     method: Option<usize>,
 ) -> Option<Status> {
     let credentials = Credentials::of(&request);
@@ -82,7 +82,7 @@ async fn listen(
                 method.inspect(|method| context.metrics.calls.received(*method));
                 let who = match &message.request_union {
                     Some(RequestUnion::CreateRequest(create)) => {
-                        creations.admit(&context, &credentials, create).await
+                        admitter.admit(&context, &credentials, create).await
                     }
                     _ => context.identify_stream(&credentials).await,
                 };

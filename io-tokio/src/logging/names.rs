@@ -9,10 +9,10 @@ use quorate_core::ids::MemberId;
 /// Names and peer URLs of all members known since the start, also of removed ones. Clones share
 /// them.
 #[derive(Clone, Debug, Default)]
-pub struct MemberNames(Arc<ArcSwap<BTreeMap<MemberId, Known>>>);
+pub struct MemberNames(Arc<ArcSwap<BTreeMap<MemberId, KnownMember>>>);
 
 #[derive(Clone, Debug, Default)]
-struct Known {
+struct KnownMember {
     name: String,
     urls: String,
 }
@@ -22,7 +22,7 @@ impl MemberNames {
     pub fn learn<'a>(&self, members: impl IntoIterator<Item = (MemberId, &'a str, &'a [String])>) {
         let mut known = BTreeMap::clone(&self.0.load());
         known.extend(members.into_iter().map(|(member, name, urls)| {
-            (member, Known { name: name.to_owned(), urls: urls.join(",") })
+            (member, KnownMember { name: name.to_owned(), urls: urls.join(",") })
         }));
         self.0.store(Arc::new(known));
     }

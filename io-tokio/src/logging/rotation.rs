@@ -30,7 +30,7 @@ use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime, UtcOffset};
 
-use crate::disk::budget::Claim;
+use crate::disk::budget::SpaceClaim;
 
 /// Default size limit of a file in megabytes.
 const SIZE_MAX: u64 = 100;
@@ -192,7 +192,7 @@ impl Cleaner {
             if place > 0 && freed > bytes_max {
                 break;
             }
-            let claim = Claim::begin(Work::Diagnostics, folder_of(path), bytes_max);
+            let claim = SpaceClaim::begin(Work::Diagnostics, folder_of(path), bytes_max);
             let Err(refusal) = claim else { break };
             fs::remove_file(path)?;
             tracing::warn!(path = %path.display(), error = %refusal, "deleted the oldest log file");
@@ -260,7 +260,8 @@ fn compress(path: &Path) -> io::Result<()> {
 }
 
 fn write_compressed(from: &Path, to: &Path) -> io::Result<()> {
-    let mut claim = Claim::begin(Work::Diagnostics, folder_of(to), 0).map_err(io::Error::other)?;
+    let mut claim =
+        SpaceClaim::begin(Work::Diagnostics, folder_of(to), 0).map_err(io::Error::other)?;
     let old = File::open(from)?;
     let new = File::create(to)?;
     keep_access(&new, &old.metadata()?);

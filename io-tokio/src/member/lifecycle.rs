@@ -30,7 +30,7 @@ impl<E: 'static> Member<E> {
 
 /// How a member is asked to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum StopMode {
     /// It hands leadership over, and lets calls finish.
     Orderly,
     /// It does neither, like a process that is killed.

@@ -1,4 +1,4 @@
-//! Opening a member: a directory and settings become two machines and their running loops.
+//! Opening a member: a directory and settings become two state machines and their running loops.
 //!
 //! ```text
 //! data directory --lock--> identity --recover--> log, store --open--> Replica, State --> loops
@@ -16,9 +16,9 @@ mod lifecycle;
 mod sick_disk;
 mod starting;
 
-pub(crate) use lifecycle::Stop;
+pub(crate) use lifecycle::StopMode;
 pub use lifecycle::{Ended, Member, Stopped};
-use starting::{Loaded, Starting};
+use starting::{LoadedMember, StartingMember};
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ use tracing::{debug, info, warn};
 
 use crate::background;
 use crate::backup;
-use crate::bootstrap::lost::{Diverged, Others};
+use crate::bootstrap::lifecycle_runner::{LifecycleRunner, ShutdownReason};
 use crate::bootstrap::{self, Bootstrap, Network, force_new_cluster};
 use crate::cli::settings::Settings;
 use crate::clock::now_ms;
@@ -75,7 +75,7 @@ const STOP_MAX: Duration = Duration::from_millis(900);
 
 /// How a member is opened, beyond its settings.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Opening {
+pub(crate) struct MemberOptions {
     /// Time for which to wait for a data directory that is in use; `None` for no limit.
     pub(crate) lock_timeout: Option<Duration>,
     /// Whether the process outlives the member. A loop that was left behind would then go on
@@ -94,10 +94,10 @@ pub(crate) struct Opening {
     /// Gets the keys that entries delete, from the first entry on.
     pub(crate) audit_log: Option<Arc<AuditLog>>,
     /// Ends the waits for the data directory and for other members.
-    pub(crate) stop: watch::Sender<Option<Stop>>,
+    pub(crate) stop: watch::Sender<Option<StopMode>>,
 }
 
-impl Opening {
+impl MemberOptions {
     fn log_settings(&self) -> wal::Settings {
         let usual = if test_points::is_set("short-start") { 4 << 20 } else { wal::SEGMENT_BYTES };
         let segment_bytes = self.segment_bytes.unwrap_or(usual);
@@ -111,7 +111,7 @@ impl Opening {
     }
 
     /// Resolves when the member is asked to stop.
-    pub(crate) async fn stop_requested(&self) -> Stop {
+    pub(crate) async fn stop_requested(&self) -> StopMode {
         let mut requests = self.stop.subscribe();
         let request = requests.wait_for(Option::is_some).await.ok().and_then(|it| *it);
         request.expect("the sender lives, and has sent a request")
@@ -119,7 +119,7 @@ impl Opening {
 }
 
 impl Member {
-    /// Opens the disk and the two machines and starts their loops.
+    /// Opens the disk and the two state machines and starts their loops.
     ///
     /// # Errors
     /// The reason, and what to do about it, in one sentence.
@@ -130,7 +130,7 @@ impl Member {
         dialer: &Dialer,
     ) -> Result<Self, String> {
         let network = Network { dialer, ports: &[], threads: peer_threads, has_new_urls: false };
-        Ok(open_at(settings, metrics, network, &Opening::default())?.map_end(Ended::from))
+        Ok(open_at(settings, metrics, network, &MemberOptions::default())?.map_end(Ended::from))
     }
 }
 
@@ -140,34 +140,39 @@ pub(crate) fn open_at(
     settings: &Settings,
     metrics: &Arc<Metrics>,
     network: Network<'_>,
-    opening: &Opening,
+    options: &MemberOptions,
 ) -> Result<Member<Stopped>, String> {
     let fault = |fault: StorageFault| fault.what;
-    let dir = sick_disk::lock(settings, opening).map_err(fault)?;
+    let dir = sick_disk::lock(settings, options).map_err(fault)?;
     let read_errors = sick_disk::ReadErrors::from_now(&dir);
     let backup = &settings.backup;
-    let control = &opening.backup_control;
+    let control = &options.backup_control;
     let backup = backup.as_ref().map(|it| backup::Service::open(it, control, dir.member()));
     let backup = backup.transpose()?;
     let runtime = network.threads.next();
     let dialer = network.dialer;
     let stored = dir.first_log().identity().read().map_err(fault)?.filter(|_| dir.is_initialised());
     let lifecycle = bootstrap::new_lifecycle(settings, stored);
-    opening.progress.show(&lifecycle);
-    let starting = Starting { settings, dir: &dir, lifecycle: &lifecycle, network, opening };
-    let Loaded { config, known, clock, found, state, recorder, log } = starting.load()?;
+    options.progress.show(&lifecycle);
+    let starting = StartingMember { settings, dir: &dir, lifecycle: &lifecycle, network, options };
+    let LoadedMember { config, known, clock, found, state, recorder, log } = starting.load()?;
     let opened = Opened::of(&config, &log, state.history(), Vec::new());
     let own = peers::MemberIdentity { cluster: config.cluster, member: config.member };
     let peers = Arc::new(Peers::new(own, Arc::clone(metrics), dialer.clone(), runtime.clone()));
     peers.limit_memory(settings.memory_limit, settings.request_bytes_max);
     peers.keep_etcd_members(dir.etcd_members(), &config.etcd_members);
-    let others =
-        Others::of(settings, &known, (own, dialer.clone()), Arc::clone(&peers), dir.first_log());
-    let (task, inputs) = others.open(&lifecycle, opened, &log);
+    let runner = LifecycleRunner::of(
+        settings,
+        &known,
+        (own, dialer.clone()),
+        Arc::clone(&peers),
+        dir.first_log(),
+    );
+    let (task, inputs) = runner.open(&lifecycle, opened, &log);
     let mut replica = Replica::open(&config, found.stored, log, clock.now()).map_err(fault)?;
     inputs.into_iter().for_each(|input| replica.handle(clock.now(), input));
     let observer = DriverLog::of(&config, peers.names(), metrics, settings.timeout.apply);
-    let observer = Arc::new(observer.with_audit_log(opening.audit_log.clone()));
+    let observer = Arc::new(observer.with_audit_log(options.audit_log.clone()));
     let losses = observer.losses();
     task.stop_when_outvoted(Arc::clone(&observer));
     let parts = Parts {
@@ -192,18 +197,23 @@ pub(crate) fn open_at(
     let snapshots = CoreSnapshots { core: core.clone(), lifecycle: Arc::clone(&lifecycle) };
     let inbound = peers.attach(Arc::new(core.clone()), Arc::new(snapshots));
     let rejoins = settings.has_join().then_some(lifecycle);
-    let checks = others.run(task, losses, core.clone());
+    let checks = runner.run(task, losses, core.clone());
     let stopped = runtime.spawn(background::catch_task("life", checks));
     let ended = until_end(running.fatal(), stopped, core.clone(), dir.member().to_owned(), rejoins);
     let ended = Box::pin(read_errors.passed_or(core.clone(), ended));
     let backup = backup.transpose().map_err(|error| format!("cannot start a thread: {error}"))?;
-    let opening = opening.clone();
-    let stop = Box::new(move || close(running, backup, dir, opening.stop_timeout()));
+    let options = options.clone();
+    let stop = Box::new(move || close(running, backup, dir, options.stop_timeout()));
     Ok(Member { core, peers, inbound, ended, stop })
 }
 
-/// Stops the loops, then the backup of their last changes. The lock is let go of last.
-fn close(mut running: Running, backup: Option<backup::Running>, dir: DataDir, within: Duration) {
+/// Stops the loops, then the backup of their last changes. The lock is released last.
+fn close(
+    mut running: Running,
+    backup: Option<backup::RunningBackup>,
+    dir: DataDir,
+    within: Duration,
+) {
     let Err(name) = running.stop_remaining(within) else { return drop((running, backup, dir)) };
     warn!(thread = name, "a loop did not stop in time");
     drop(backup);
@@ -218,21 +228,21 @@ fn close(mut running: Running, backup: Option<backup::Running>, dir: DataDir, wi
 }
 
 /// Waits until a loop fails, or a check stops the member. Notes in its `folder` what the next start
-/// must know. `rejoins` is the machine of a member with `--join`.
+/// must know. `rejoins` is the state machine of a member with `--join`.
 async fn until_end(
     fatal: impl Future<Output = Fatal>,
-    stopped: JoinHandle<Option<Diverged>>,
+    stopped: JoinHandle<Option<ShutdownReason>>,
     core: CoreHandle,
     folder: PathBuf,
     rejoins: Option<Arc<SharedLifecycle>>,
 ) -> Stopped {
     let leave = || rejoins?.with_autopilot(|it, _| (it.leave(), it.is_removed_by_recovery()));
-    let Diverged { advice, is_lasting } = tokio::select! {
+    let ShutdownReason { advice, is_lasting } = tokio::select! {
         biased;
         fatal = fatal => match &fatal {
             Fatal::Removed => match leave() {
                 None => return Stopped::Removed,
-                Some((Err(advice), is_lasting)) => Diverged { advice, is_lasting },
+                Some((Err(advice), is_lasting)) => ShutdownReason { advice, is_lasting },
                 Some((Ok(former), _)) => return sick_disk::note_removal(&folder, &former).await,
             },
             Fatal::Halted(fault) => return Stopped::Storage(fault.to_string()),
@@ -292,11 +302,11 @@ fn force_alone(
 }
 
 /// Locks the data directory; waits while another process uses it.
-fn lock(settings: &Settings, opening: &Opening) -> Result<DataDir, StorageFault> {
-    let gives_up = |waited: Duration| {
-        opening.stop.borrow().is_some() || opening.lock_timeout.is_some_and(|it| waited >= it)
+fn lock(settings: &Settings, options: &MemberOptions) -> Result<DataDir, StorageFault> {
+    let should_give_up = |waited: Duration| {
+        options.stop.borrow().is_some() || options.lock_timeout.is_some_and(|it| waited >= it)
     };
-    let dir = DataDir::open_unless(&settings.data_dir, &settings.wal_dir, &gives_up)?;
+    let dir = DataDir::open_unless(&settings.data_dir, &settings.wal_dir, &should_give_up)?;
     staged::discard_remains(&dir)?;
     if settings.has_join()
         && let Some(path) = set_aside::move_if_removed(&settings.data_dir, &dir)?
@@ -307,7 +317,7 @@ fn lock(settings: &Settings, opening: &Opening) -> Result<DataDir, StorageFault>
              folder stays until the next removal"
         );
         drop(dir);
-        return lock(settings, opening);
+        return lock(settings, options);
     }
     Ok(dir)
 }
@@ -394,7 +404,7 @@ fn initial_members(settings: &Settings) -> Vec<MemberRecord> {
 
 fn configure(
     settings: &Settings,
-    opening: &Opening,
+    options: &MemberOptions,
     dir: &DataDir,
     bootstrap: Bootstrap,
 ) -> Config {
@@ -431,8 +441,8 @@ fn configure(
     config.shared_log_bytes_max = config.log_bytes_max / 16;
     // With `--join`, all founders run already.
     let is_first = config.bootstrap.first().is_some_and(|first| first.id == config.member);
-    config.stands_first = opening.stands_first
-        || settings.has_join() && is_first
+    config.stands_first = options.stands_first
+        || (settings.has_join() && is_first)
         || test_points::is_set("stand-first");
     config.has_backup = settings.backup.is_some();
     config.notes_deletions = settings.audit.iter().any(|it| !it.write_prefixes.is_empty());

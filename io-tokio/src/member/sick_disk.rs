@@ -10,10 +10,10 @@ use quorate_core::disk_budget::{NoSpace, Work};
 use quorate_core::error::StorageFault;
 use tracing::warn;
 
-use super::{Opening, Stopped};
+use super::{MemberOptions, Stopped};
 use crate::background;
 use crate::cli::settings::Settings;
-use crate::disk::budget::{self, Claim};
+use crate::disk::budget::{self, SpaceClaim};
 use crate::disk::other_history::OtherHistory;
 use crate::disk::store::Store;
 use crate::disk::{DataDir, set_aside, unreadable};
@@ -31,18 +31,18 @@ const READABLE_AGAIN: &str =
 
 /// Locks the data directory; waits while another process uses it. A machine whose member was
 /// removed also waits for the space that a new member needs.
-pub(super) fn lock(settings: &Settings, opening: &Opening) -> Result<DataDir, StorageFault> {
+pub(super) fn lock(settings: &Settings, options: &MemberOptions) -> Result<DataDir, StorageFault> {
     let mut logged = LastLogged::default();
     loop {
-        let locked = super::lock(settings, opening);
+        let locked = super::lock(settings, options);
         let has_member = locked.as_ref().is_ok_and(DataDir::is_initialised);
         if has_member || !settings.has_join() || !set_aside::was_removed(&settings.data_dir) {
             return locked;
         }
-        let space = check_space(settings, opening);
-        opening.progress.needs_space.store(space.is_err(), Ordering::Relaxed);
+        let space = check_space(settings, options);
+        options.progress.needs_space.store(space.is_err(), Ordering::Relaxed);
         let Err(error) = space else { return locked };
-        if opening.stop.borrow().is_some() {
+        if options.stop.borrow().is_some() {
             return Err(StorageFault::new("the start was cancelled"));
         }
         if logged.is_due(()) {
@@ -52,10 +52,10 @@ pub(super) fn lock(settings: &Settings, opening: &Opening) -> Result<DataDir, St
     }
 }
 
-fn check_space(settings: &Settings, opening: &Opening) -> Result<(), NoSpace> {
+fn check_space(settings: &Settings, options: &MemberOptions) -> Result<(), NoSpace> {
     for folder in [&settings.data_dir, &settings.wal_dir] {
         budget::observe(folder);
-        Claim::begin(Work::IncomingSnapshot, folder, opening.log_settings().segment_bytes)?;
+        SpaceClaim::begin(Work::IncomingSnapshot, folder, options.log_settings().segment_bytes)?;
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use quorate_core::start::{BlankLog, Decision};
 use quorate_core::storage::{LogContents, Table};
 use tracing::info;
 
-use super::{Opening, configure, force_alone, is_blank, load_log, open_disk};
+use super::{MemberOptions, configure, force_alone, is_blank, load_log, open_disk};
 use crate::backup::restore::RestoreSettings;
 use crate::bootstrap::{self, Bootstrap, Network, Restorer};
 use crate::cli::settings::Settings;
@@ -25,16 +25,16 @@ use crate::recording::Recorder;
 use crate::transport::peers::SharedLifecycle;
 
 /// A process that has locked its data directory.
-pub(super) struct Starting<'a> {
+pub(super) struct StartingMember<'a> {
     pub(super) settings: &'a Settings,
     pub(super) dir: &'a DataDir,
     pub(super) lifecycle: &'a Arc<SharedLifecycle>,
     pub(super) network: Network<'a>,
-    pub(super) opening: &'a Opening,
+    pub(super) options: &'a MemberOptions,
 }
 
 /// A member whose disk and state are open.
-pub(super) struct Loaded {
+pub(super) struct LoadedMember {
     pub(super) config: Config,
     /// The members that a first start has found.
     pub(super) known: Vec<Peer>,
@@ -45,8 +45,8 @@ pub(super) struct Loaded {
     pub(super) log: LogContents,
 }
 
-impl Starting<'_> {
-    pub(super) fn load(&self) -> Result<Loaded, String> {
+impl StartingMember<'_> {
+    pub(super) fn load(&self) -> Result<LoadedMember, String> {
         let fault = |fault: StorageFault| fault.what;
         self.check_directory().map_err(fault)?;
         if !self.dir.is_initialised() {
@@ -94,14 +94,14 @@ impl Starting<'_> {
         })
     }
 
-    fn open(&self, bootstrap: Bootstrap) -> Result<Loaded, String> {
-        let Self { settings, dir, opening, .. } = *self;
+    fn open(&self, bootstrap: Bootstrap) -> Result<LoadedMember, String> {
+        let Self { settings, dir, options, .. } = *self;
         let fault = |fault: StorageFault| fault.what;
         let faults = faults::parse(std::env::var(faults::FAULT_LOG_ENV).ok().as_deref())?;
-        let log_settings = wal::Settings { faults, ..opening.log_settings() };
+        let log_settings = wal::Settings { faults, ..options.log_settings() };
         let clock = Clock::start();
         let known = bootstrap.peers.clone();
-        let mut config = configure(settings, opening, dir, bootstrap);
+        let mut config = configure(settings, options, dir, bootstrap);
         let opened = open_disk(settings, dir, &log_settings, &config, clock.now());
         let (mut found, state, recorder) = opened.map_err(fault)?;
         config.newcomers_need_snapshot = is_adopted(found.snapshot.as_ref()).map_err(fault)?;
@@ -111,15 +111,15 @@ impl Starting<'_> {
         }
         let mut log = load_log(&config, &found).map_err(fault)?;
         if settings.is_forced_alone && !is_blank(&log) {
-            let revisions = opening.recovery.unwrap_or(Revisions::RaisedUnlessAlone);
+            let revisions = options.recovery.unwrap_or(Revisions::RaisedUnlessAlone);
             force_alone(&config, &mut found, &mut log, revisions)?;
         }
-        Ok(Loaded { config, known, clock, found, state, recorder, log })
+        Ok(LoadedMember { config, known, clock, found, state, recorder, log })
     }
 
     /// Lets the core decide what a member without entries becomes, and prepares the disk for that.
     fn begin(&self, log: Option<BlankLog>) -> Result<Bootstrap, String> {
-        let Self { settings, lifecycle, network, opening, .. } = *self;
+        let Self { settings, lifecycle, network, options, .. } = *self;
         let fault = |fault: StorageFault| fault.what;
         let restorer = settings.restore.clone().map(|from| {
             let owner = settings.addresses().owner(network.dialer, None);
@@ -129,7 +129,7 @@ impl Starting<'_> {
         let decided = network.threads.next().block_on(async {
             tokio::select! {
                 biased;
-                _ = opening.stop_requested() => Err("the start was cancelled".to_owned()),
+                _ = options.stop_requested() => Err("the start was cancelled".to_owned()),
                 outcome = deciding => outcome,
             }
         })?;
@@ -153,7 +153,7 @@ impl Starting<'_> {
         restorer: Option<&Restorer>,
     ) -> Result<(), StorageFault> {
         let dir = self.dir;
-        let log_settings = self.opening.log_settings();
+        let log_settings = self.options.log_settings();
         let identity = MemberIdentity { member: decided.member, cluster: decided.cluster };
         match step {
             Step::RemoveBlankLog => recovery::remove_blank_log(dir),

@@ -17,16 +17,16 @@ const UNKNOWN: &str = "unknown";
 
 /// Counters by version and by kind of call. Clones share the counters.
 #[derive(Clone, Debug)]
-pub struct Clients(Arc<RwLock<Vec<OfVersion>>>);
+pub struct Clients(Arc<RwLock<Vec<VersionCounts>>>);
 
 #[derive(Clone, Debug)]
-struct OfVersion {
+struct VersionCounts {
     version: Box<str>,
     unary: Count,
     streams: Count,
 }
 
-impl OfVersion {
+impl VersionCounts {
     fn new(version: &str) -> Self {
         Self { version: version.into(), unary: Count::default(), streams: Count::default() }
     }
@@ -38,7 +38,7 @@ impl OfVersion {
 
 impl Default for Clients {
     fn default() -> Self {
-        Self(Arc::new(RwLock::new(vec![OfVersion::new(UNKNOWN)])))
+        Self(Arc::new(RwLock::new(vec![VersionCounts::new(UNKNOWN)])))
     }
 }
 
@@ -52,7 +52,7 @@ impl Clients {
         drop(known);
         let mut known = self.0.write().unwrap_or_else(PoisonError::into_inner);
         if known.len() < VERSIONS_MAX && known.iter().all(|known| *known.version != *version) {
-            known.push(OfVersion::new(version));
+            known.push(VersionCounts::new(version));
         }
         let found = known.iter().find(|known| *known.version == *version);
         found.unwrap_or(&known[0]).count(is_unary);

@@ -124,7 +124,7 @@ const fn code_name(code: Code) -> &'static str {
 }
 
 #[derive(Debug)]
-struct OfMethod {
+struct MethodCounts {
     started: Count,
     handled: [Count; CODES.len()],
     received: Count,
@@ -147,7 +147,7 @@ pub struct Calls(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    methods: Vec<OfMethod>,
+    methods: Vec<MethodCounts>,
     requests: Timings,
     is_extensive: AtomicBool,
 }
@@ -162,7 +162,7 @@ impl Default for Calls {
             kinds: REQUEST_TYPES,
             scale: Scale::Doubling(0.001, 14),
         });
-        let of = |method: &Method| OfMethod {
+        let of = |method: &Method| MethodCounts {
             started: Count::default(),
             handled: Default::default(),
             received: Count::default(),
@@ -233,7 +233,7 @@ impl Calls {
         encoder: &mut DescriptorEncoder<'_>,
         name: &str,
         help: &str,
-        pick: impl Fn(&OfMethod) -> &Count,
+        pick: impl Fn(&MethodCounts) -> &Count,
     ) -> fmt::Result {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for (method, counts) in METHODS.iter().zip(&self.0.methods) {

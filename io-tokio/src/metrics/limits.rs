@@ -12,19 +12,19 @@ use crate::mutex::Mutex;
 
 /// The figures as of the last request for the page. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct EachLimit(Arc<Mutex<Vec<LimitStatus>>>);
+pub(super) struct LimitMetrics(Arc<Mutex<Vec<LimitStatus>>>);
 
 /// The values of one metric for a limit, each with the label of its bound if it needs one.
 type Values = fn(&Limit, &LimitStatus) -> Vec<(Option<&'static str>, u64)>;
 
 #[derive(Clone, Debug)]
 struct Series {
-    limits: EachLimit,
+    limits: LimitMetrics,
     kind: MetricType,
     values: Values,
 }
 
-impl EachLimit {
+impl LimitMetrics {
     pub(super) fn new(on: &mut RegistryBuilder) -> Self {
         let limits = Self::default();
         let mut put = |name, help, kind, values: Values| {

@@ -108,7 +108,7 @@ pub struct Metrics {
     promotion_failures: Family<Labels, Count>,
     /// Heartbeats dropped because their queue was full.
     pub heartbeats_lost: Count,
-    limits: limits::EachLimit,
+    limits: limits::LimitMetrics,
     pub(crate) audit_dropped: Count,
     pub(crate) limit_refusals: Count,
     pub(crate) limit_delays: Count,
@@ -173,7 +173,7 @@ impl Metrics {
         Self {
             calls,
             clients,
-            limits: limits::EachLimit::new(on),
+            limits: limits::LimitMetrics::new(on),
             network: Network::new(on),
             traffic: traffic(on),
             disk: Disk::new(on),

@@ -23,7 +23,7 @@ use crate::cli::settings::Settings;
 use crate::cli::{self, Called, CliError, Outcome};
 use crate::disk::budget;
 use crate::embed::{Builder, Error};
-use crate::member::{Ended, Member, Stop};
+use crate::member::{Ended, Member, StopMode};
 use crate::server::{End, MemberServer, Ports, descriptors};
 use crate::{logging, version};
 
@@ -141,7 +141,7 @@ impl MemberServer<'_> {
         let number = Cell::new(0);
         let stop = async {
             number.set(signal.await);
-            Stop::Orderly
+            StopMode::Orderly
         };
         match self.run_until(member, ports, notify_ready, stop).await {
             Ok(None) => End::Signal(number.get()),

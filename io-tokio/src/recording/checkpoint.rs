@@ -16,12 +16,12 @@ use super::segments::RecordFile;
 use crate::disk::snapshot::SnapshotChunks;
 
 /// A copy that is being made. Ends when this is dropped.
-pub(super) struct Copying {
+pub(super) struct CopyTask {
     is_over: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Copying {
+impl CopyTask {
     /// Waits until the copy is complete.
     pub(super) fn finish(mut self) {
         // A panic was reported by its thread.
@@ -29,7 +29,7 @@ impl Copying {
     }
 }
 
-impl Drop for Copying {
+impl Drop for CopyTask {
     fn drop(&mut self) {
         self.is_over.store(true, Ordering::Relaxed);
     }
@@ -45,7 +45,7 @@ pub(super) struct StoreCopy {
 
 impl StoreCopy {
     /// Starts the copy.
-    pub(super) fn start(self) -> io::Result<Copying> {
+    pub(super) fn start(self) -> io::Result<CopyTask> {
         let is_over = Arc::new(AtomicBool::new(false));
         let ended = Arc::clone(&is_over);
         let thread = crate::background::start("checkpoint", 0, move || {
@@ -67,7 +67,7 @@ impl StoreCopy {
                 }
             }
         })?;
-        Ok(Copying { is_over: ended, thread: Some(thread) })
+        Ok(CopyTask { is_over: ended, thread: Some(thread) })
     }
 
     fn write(&self, path: &Path, is_over: &AtomicBool) -> io::Result<u64> {

@@ -58,17 +58,17 @@ pub struct RecordingSettings {
 }
 
 /// A state whose inputs are recorded.
-pub(crate) struct Recorded<S> {
+pub(crate) struct RecordedState<S> {
     machine: S,
     recorder: Recorder,
 }
 
 /// Has the state recorded, which must not have had an input yet.
-pub(crate) fn record<R, S>(parts: Parts<R, S>, recorder: Recorder) -> Parts<R, Recorded<S>> {
-    parts.map(|replica| replica, |machine| Recorded { machine, recorder })
+pub(crate) fn record<R, S>(parts: Parts<R, S>, recorder: Recorder) -> Parts<R, RecordedState<S>> {
+    parts.map(|replica| replica, |machine| RecordedState { machine, recorder })
 }
 
-impl<S: Machine<Input = StateInput, Output = StateOutput>> Machine for Recorded<S> {
+impl<S: Machine<Input = StateInput, Output = StateOutput>> Machine for RecordedState<S> {
     type Input = StateInput;
     type Output = StateOutput;
 

@@ -12,7 +12,7 @@ use quorate_core::recording::events::Beginning;
 use quorate_core::recording::{Records, header, record_head};
 use tracing::warn;
 
-use crate::disk::budget::Claim;
+use crate::disk::budget::SpaceClaim;
 
 /// The parts of the largest size. There are two segments, and each has a part for its inputs and
 /// one for its checkpoint. The last part is for what arrives before the next segment begins.
@@ -58,14 +58,16 @@ impl Segments {
     pub(super) fn begin(&mut self) -> io::Result<RecordFile> {
         self.make_room()?;
         // Older segments give way, since the latest events matter most.
-        while Claim::begin(Work::Diagnostics, &self.folder, 0).is_err() && self.remove_oldest()? {}
+        while SpaceClaim::begin(Work::Diagnostics, &self.folder, 0).is_err()
+            && self.remove_oldest()?
+        {}
         self.last += 1;
         RecordFile::create(&self.path("inputs"))
     }
 
     /// Removes the oldest segment if the member needs its space. Returns whether none is left then.
     pub(super) fn give_space_back(&self) -> io::Result<bool> {
-        let Err(refusal) = Claim::begin(Work::KeepingDiagnostics, &self.folder, 0) else {
+        let Err(refusal) = SpaceClaim::begin(Work::KeepingDiagnostics, &self.folder, 0) else {
             return Ok(false);
         };
         if self.remove_oldest()? {
@@ -172,7 +174,7 @@ struct SegmentFile {
 /// A file of records, which only its owner can read. It grows as far as the disk budget allows.
 pub(super) struct RecordFile {
     file: File,
-    claim: Claim,
+    claim: SpaceClaim,
     /// Its size.
     pub(super) bytes: u64,
 }
@@ -180,7 +182,7 @@ pub(super) struct RecordFile {
 impl RecordFile {
     /// Creates the file. There must be none.
     pub(super) fn create(path: &Path) -> io::Result<Self> {
-        let claim = Claim::begin(Work::Diagnostics, path.parent().unwrap_or(path), 0);
+        let claim = SpaceClaim::begin(Work::Diagnostics, path.parent().unwrap_or(path), 0);
         let mut claim = claim.map_err(io::Error::other)?;
         let header = header();
         claim.ask(header.len()).map_err(io::Error::other)?;

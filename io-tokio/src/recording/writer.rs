@@ -12,7 +12,7 @@ use quorate_core::storage::StateRead;
 use tracing::warn;
 
 use super::RecordingSettings;
-use super::checkpoint::{Copying, StoreCopy};
+use super::checkpoint::{CopyTask, StoreCopy};
 use super::hasher::ValueHasher;
 use super::queue::{Queue, Work};
 use super::segments::{RecordFile, Segments};
@@ -28,7 +28,7 @@ pub(super) struct Writer {
     hasher: Option<ValueHasher>,
     /// The present segment's inputs; `None` after a gap.
     inputs: Option<RecordFile>,
-    copying: Option<Copying>,
+    copying: Option<CopyTask>,
     /// Whether a new segment was asked for, because the present one is full.
     has_asked: bool,
     /// Whether its loop has begun. It begins again after a panic, which loses events.
@@ -94,7 +94,7 @@ impl Writer {
         let bytes_max = self.segments.part_bytes_max();
         let is_full = self.inputs.as_ref().is_some_and(|inputs| inputs.bytes >= bytes_max);
         let is_over = self.resume_at.take_if(|at| *at <= Instant::now()).is_some();
-        if is_over || is_full && !self.has_asked {
+        if is_over || (is_full && !self.has_asked) {
             self.has_asked = is_full;
             self.queue.ask_for_segment();
         }

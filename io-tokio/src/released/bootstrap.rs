@@ -8,7 +8,7 @@ use quorate_core::start::Opened;
 use tracing::error;
 
 use super::cli::Settings;
-use crate::bootstrap::lost::{Losses, Others};
+use crate::bootstrap::lifecycle_runner::{LifecycleRunner, LossReceiver};
 use crate::bootstrap::{Bootstrap, BootstrapError};
 use crate::disk::first_log::FirstLog;
 use crate::driver::CoreHandle;
@@ -26,7 +26,7 @@ pub fn found(settings: &Settings) -> Result<Bootstrap, BootstrapError> {
 }
 
 #[doc(hidden)]
-impl Others {
+impl LifecycleRunner {
     #[deprecated(note = "use `Member::open`, which checks the history")]
     pub fn new(
         settings: &Settings,
@@ -39,7 +39,7 @@ impl Others {
     }
 
     #[deprecated(note = "use `Member::open`, which checks the history")]
-    pub async fn follow(self, may_be_first: bool, losses: Losses, core: CoreHandle) {
+    pub async fn follow(self, may_be_first: bool, losses: LossReceiver, core: CoreHandle) {
         let MemberIdentity { cluster, member } = self.own;
         let opened = Opened { cluster, member, may_be_first, ..Opened::default() };
         let stored = self.first_log.identity().read().unwrap_or_default();

@@ -41,7 +41,7 @@ use crate::grpc::{
     audit_members,
 };
 use crate::http::{Hosts, Pages, Surface};
-use crate::member::Stop;
+use crate::member::StopMode;
 use crate::memory;
 use crate::metrics::{Metrics, Traffic};
 use crate::queue_limits::{ARRIVING_BYTES_MAX, REPLY_BYTES_MAX};
@@ -147,7 +147,7 @@ impl<'a> MemberServer<'a> {
         member: Member<E>,
         ports: Ports,
         on_ready: impl FnOnce(),
-        requested: impl Future<Output = Stop>,
+        requested: impl Future<Output = StopMode>,
     ) -> Result<Option<E>, &'static str> {
         let connections = match self.early {
             Some(early) => early.connections.clone(),
@@ -189,11 +189,11 @@ impl<'a> MemberServer<'a> {
                 },
             }
         };
-        if how == Some(Stop::Orderly) {
+        if how == Some(StopMode::Orderly) {
             lifecycle_log::log_end(self.settings, "closing");
             hand_over(&core, self.settings.election_timeout).await;
         }
-        if how != Some(Stop::Abrupt) {
+        if how != Some(StopMode::Abrupt) {
             connections.drain(DRAIN_MAX).await;
         }
         // It may hold references to what `stop` closes.

@@ -27,36 +27,39 @@ pub(super) fn earliest<'a>(certs: impl IntoIterator<Item = &'a CertificateDer<'a
     ends.into_values().min()
 }
 
-/// A certificate counts as long as its connection holds this.
-pub(crate) type InUse = Arc<()>;
+/// Held by a connection. Its client's certificate counts as in use while a clone exists.
+pub(crate) type CertificateUse = Arc<()>;
 
-/// The ends of the certificates that clients have shown, each with its last handshake.
+/// The expiry times of the certificates that clients have presented, each with its last handshake.
 #[derive(Debug, Default)]
-pub(super) struct Shown(BTreeMap<i64, (InUse, Instant)>);
+pub(super) struct ClientExpiries {
+    by_expiry: BTreeMap<i64, (CertificateUse, Instant)>,
+}
 
-impl Shown {
-    pub(super) fn note(&mut self, leaf: &CertificateDer<'_>) -> Option<InUse> {
+impl ClientExpiries {
+    pub(super) fn note(&mut self, leaf: &CertificateDer<'_>) -> Option<CertificateUse> {
         let (_, cert) = X509Certificate::from_der(leaf).ok()?;
         if cert.subject().iter_organizational_unit().any(|it| it.as_str() == Ok(SELF_RENEWING)) {
             return None;
         }
         let end = cert.validity().not_after.timestamp();
         let is_near = cert.validity().time_to_expiration().is_some_and(|left| left < NEAR);
-        if is_near && !self.0.contains_key(&end) && self.0.len() < TIMES_MAX {
+        if is_near && !self.by_expiry.contains_key(&end) && self.by_expiry.len() < TIMES_MAX {
             let subject = cert.subject().to_string();
             let until = cert.validity().not_after;
             info!(subject, %until, "a client's certificate expires soon");
         }
-        let in_use = self.0.remove(&end).map(|(in_use, _)| in_use).unwrap_or_default();
-        self.0.insert(end, (Arc::clone(&in_use), Instant::now()));
-        if self.0.len() > TIMES_MAX {
-            self.0.pop_last();
+        let in_use = self.by_expiry.remove(&end).map(|(in_use, _)| in_use).unwrap_or_default();
+        self.by_expiry.insert(end, (Arc::clone(&in_use), Instant::now()));
+        if self.by_expiry.len() > TIMES_MAX {
+            self.by_expiry.pop_last();
         }
         Some(in_use)
     }
 
     pub(super) fn earliest(&mut self) -> Option<i64> {
-        self.0.retain(|_, (in_use, at)| Arc::strong_count(in_use) > 1 || at.elapsed() < REMEMBERED);
-        self.0.keys().next().copied()
+        self.by_expiry
+            .retain(|_, (in_use, at)| Arc::strong_count(in_use) > 1 || at.elapsed() < REMEMBERED);
+        self.by_expiry.keys().next().copied()
     }
 }

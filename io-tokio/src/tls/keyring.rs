@@ -19,7 +19,7 @@ use arc_swap::ArcSwap;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tracing::{error, info, warn};
 
-use super::expiry::{InUse, Shown};
+use super::expiry::{CertificateUse, ClientExpiries};
 use super::material::{self, Contents, Material};
 use super::reason::{explain, of_secret};
 use super::{Derived, Holder, Security, Source};
@@ -41,7 +41,7 @@ pub struct Keyring {
     what: &'static str,
     security: Security,
     derived: Option<Derived>,
-    shown: Mutex<Shown>,
+    client_expiries: Mutex<ClientExpiries>,
     /// Whether `seen` has an error. That is locked while files are read.
     has_error: AtomicBool,
     current: ArcSwap<Material>,
@@ -143,7 +143,7 @@ impl Keyring {
             seen: Mutex::new(FileStates { stamps, are_at_rest, contents, last_error: None }),
             security,
             derived,
-            shown: Mutex::default(),
+            client_expiries: Mutex::default(),
             has_error: AtomicBool::new(false),
             is_kept: false,
         })
@@ -205,14 +205,17 @@ impl Keyring {
     }
 
     /// Notes the certificate of a client's connection.
-    pub(crate) fn note_shown(&self, leaf: &CertificateDer<'_>) -> Option<InUse> {
-        self.shown.lock().note(leaf)
+    pub(crate) fn note_client_certificate(
+        &self,
+        leaf: &CertificateDer<'_>,
+    ) -> Option<CertificateUse> {
+        self.client_expiries.lock().note(leaf)
     }
 
     /// When the first certificate of each kind expires, in seconds since 1970.
     pub(crate) async fn ends(self: &Arc<Self>) -> [(&'static str, Option<i64>); 3] {
         let [own, authority] = self.fresh().await.ends;
-        [("own", own), ("authority", authority), ("client", self.shown.lock().earliest())]
+        [("own", own), ("authority", authority), ("client", self.client_expiries.lock().earliest())]
     }
 
     /// Renews a certificate from the last usable secret, even if its file is gone.

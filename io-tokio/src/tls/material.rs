@@ -18,7 +18,7 @@ use tokio_rustls::rustls::{ClientConfig, Error, InconsistentKeys, ServerConfig, 
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 
 use super::names::without_zeros;
-use super::verifier::{Trusted, Verifier};
+use super::verifier::{TrustedCertificates, Verifier};
 use super::{Derived, Pair, SecretFile, Security, Source, expiry};
 use crate::clock::since_epoch;
 
@@ -69,12 +69,12 @@ pub struct Material {
     /// When the first of its own certificates expires, and the first of the trusted ones.
     pub(super) ends: [Option<i64>; 2],
     /// Set if its certificate comes from a secret.
-    pub(super) issued: Option<Issued>,
+    pub(super) issued: Option<IssuedCertificate>,
 }
 
 /// A certificate from a secret.
 #[derive(Debug)]
-pub(super) struct Issued {
+pub(super) struct IssuedCertificate {
     pair: Arc<CertifiedKey>,
     authorities: Vec<CertificateDer<'static>>,
     /// The fingerprints of the secret file.
@@ -83,7 +83,7 @@ pub(super) struct Issued {
     pub(super) renewal: Duration,
 }
 
-impl Issued {
+impl IssuedCertificate {
     fn new(derived: &Derived, file: &[u8], provider: &CryptoProvider) -> Result<Self, String> {
         let secret = SecretFile::parse(file);
         let secret = secret.map_err(|why| format!("cannot use {}: {why}", derived.secret))?;
@@ -114,7 +114,9 @@ impl Material {
         let provider = security.protocol.provider();
         let load = |pair: &Pair| load_pair(pair, held(&pair.cert), held(&pair.key), &provider);
         let own = security.pair.as_ref().map(load).transpose()?;
-        let issued = derived.map(|it| Issued::new(it, held(&it.secret), &provider)).transpose()?;
+        let issued = derived
+            .map(|it| IssuedCertificate::new(it, held(&it.secret), &provider))
+            .transpose()?;
         let own = own.or_else(|| Some(issued.as_ref()?.pair.clone()));
         let shown = security.client_pair.as_ref().map(load).transpose()?.or_else(|| own.clone());
         let pairs = [(&security.pair, &own), (&security.client_pair, &shown)];
@@ -246,7 +248,7 @@ fn private_key(source: &Source, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, 
 
 fn build_verifier<'a>(
     security: &Security,
-    issued: Option<&Issued>,
+    issued: Option<&IssuedCertificate>,
     held: &impl Fn(&Source) -> &'a [u8],
     provider: &CryptoProvider,
     remarks: &mut Vec<String>,
@@ -255,7 +257,7 @@ fn build_verifier<'a>(
         Some(source) => certificates(source, held(source))?,
         None => Vec::new(),
     };
-    let mut trusted = Trusted::empty();
+    let mut trusted = TrustedCertificates::empty();
     for cert in certs.into_iter().chain(issued.iter().flat_map(|it| it.authorities.clone())) {
         trusted.add(cert).map_err(|error| {
             let source = security.trusted_ca.as_ref().map(Source::to_string).unwrap_or_default();

@@ -40,7 +40,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 pub(crate) use authority::{Derived, Holder};
-pub(crate) use expiry::InUse;
+pub(crate) use expiry::CertificateUse;
 pub use keyring::{Keyring, LOOK_INTERVAL};
 pub use material::Material;
 pub use names::{check_address, common_name, common_name_in};

@@ -89,13 +89,13 @@ impl ExtendedKeyUsageValidator for Purpose {
 
 /// Trusted certificates.
 #[derive(Debug)]
-pub(super) struct Trusted {
+pub(super) struct TrustedCertificates {
     pub(super) certs: Vec<CertificateDer<'static>>,
     /// The same as anchors, in the same order.
     roots: RootCertStore,
 }
 
-impl Trusted {
+impl TrustedCertificates {
     pub(super) fn empty() -> Self {
         Self { certs: Vec::new(), roots: RootCertStore::empty() }
     }
@@ -142,7 +142,7 @@ pub(super) struct Verifier {
     /// Whether a server's certificate must name its host. With a secret, the issuer proves enough.
     pub(super) checks_host: bool,
     /// `None` for the system's.
-    pub(super) trusted: Option<Trusted>,
+    pub(super) trusted: Option<TrustedCertificates>,
     pub(super) hints: Vec<DistinguishedName>,
     /// Revoked serial numbers, without leading zeros.
     pub(super) revoked: BTreeSet<Vec<u8>>,
@@ -197,10 +197,10 @@ impl Verifier {
         path.map(drop).map_err(|error| refused.take().map_or_else(|| refusal(error), Error::from))
     }
 
-    fn trusted(&self) -> &Trusted {
-        static SYSTEMS: OnceLock<Trusted> = OnceLock::new();
+    fn trusted(&self) -> &TrustedCertificates {
+        static SYSTEMS: OnceLock<TrustedCertificates> = OnceLock::new();
         let load = || {
-            let mut trusted = Trusted::empty();
+            let mut trusted = TrustedCertificates::empty();
             for cert in rustls_native_certs::load_native_certs().certs {
                 // Certificates that cannot be read are skipped, as usual for the system's.
                 let _ = trusted.add(cert);

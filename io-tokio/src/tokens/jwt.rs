@@ -29,7 +29,7 @@ struct Claims<'a> {
 
 /// The claims of a received token; others are ignored.
 #[derive(Deserialize)]
-struct Found {
+struct ReceivedClaims {
     username: String,
     revision: f64,
     /// Seconds since 1970; 0 means that the token does not expire.
@@ -72,7 +72,7 @@ pub(super) fn read(keys: &Keys, token: &str, now: SystemTime) -> Option<AuthInfo
     if !is_signed {
         return None;
     }
-    let found: Found = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
+    let found: ReceivedClaims = serde_json::from_slice(&BASE64.decode(claims).ok()?).ok()?;
     let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
     let is_valid = (found.exp == 0.0 || now < found.exp) && (found.nbf == 0.0 || found.nbf <= now);
     is_valid.then(|| AuthInfo { user: found.username.into(), revision: found.revision as u64 })

@@ -47,10 +47,10 @@ enum Verifier {
 /// The algorithms of a method with a private and a public key.
 struct Pair {
     verifies: &'static dyn VerificationAlgorithm,
-    signs: Signing,
+    signs: SigningAlgorithm,
 }
 
-enum Signing {
+enum SigningAlgorithm {
     Rsa(&'static dyn RsaEncoding),
     Ec(&'static EcdsaSigningAlgorithm),
     Ed,
@@ -68,27 +68,36 @@ fn family(method: Method) -> Family {
         Method::Hs384 => Family::Hmac(hmac::HMAC_SHA384),
         Method::Hs512 => Family::Hmac(hmac::HMAC_SHA512),
         Method::Rs256 => {
-            pair(&sig::RSA_PKCS1_2048_8192_SHA256, Signing::Rsa(&sig::RSA_PKCS1_SHA256))
+            pair(&sig::RSA_PKCS1_2048_8192_SHA256, SigningAlgorithm::Rsa(&sig::RSA_PKCS1_SHA256))
         }
         Method::Rs384 => {
-            pair(&sig::RSA_PKCS1_2048_8192_SHA384, Signing::Rsa(&sig::RSA_PKCS1_SHA384))
+            pair(&sig::RSA_PKCS1_2048_8192_SHA384, SigningAlgorithm::Rsa(&sig::RSA_PKCS1_SHA384))
         }
         Method::Rs512 => {
-            pair(&sig::RSA_PKCS1_2048_8192_SHA512, Signing::Rsa(&sig::RSA_PKCS1_SHA512))
+            pair(&sig::RSA_PKCS1_2048_8192_SHA512, SigningAlgorithm::Rsa(&sig::RSA_PKCS1_SHA512))
         }
-        Method::Ps256 => pair(&sig::RSA_PSS_2048_8192_SHA256, Signing::Rsa(&sig::RSA_PSS_SHA256)),
-        Method::Ps384 => pair(&sig::RSA_PSS_2048_8192_SHA384, Signing::Rsa(&sig::RSA_PSS_SHA384)),
-        Method::Ps512 => pair(&sig::RSA_PSS_2048_8192_SHA512, Signing::Rsa(&sig::RSA_PSS_SHA512)),
-        Method::Es256 => {
-            pair(&sig::ECDSA_P256_SHA256_FIXED, Signing::Ec(&sig::ECDSA_P256_SHA256_FIXED_SIGNING))
+        Method::Ps256 => {
+            pair(&sig::RSA_PSS_2048_8192_SHA256, SigningAlgorithm::Rsa(&sig::RSA_PSS_SHA256))
         }
-        Method::Es384 => {
-            pair(&sig::ECDSA_P384_SHA384_FIXED, Signing::Ec(&sig::ECDSA_P384_SHA384_FIXED_SIGNING))
+        Method::Ps384 => {
+            pair(&sig::RSA_PSS_2048_8192_SHA384, SigningAlgorithm::Rsa(&sig::RSA_PSS_SHA384))
         }
-        Method::Es512 => {
-            pair(&sig::ECDSA_P521_SHA512_FIXED, Signing::Ec(&sig::ECDSA_P521_SHA512_FIXED_SIGNING))
+        Method::Ps512 => {
+            pair(&sig::RSA_PSS_2048_8192_SHA512, SigningAlgorithm::Rsa(&sig::RSA_PSS_SHA512))
         }
-        Method::EdDsa => pair(&sig::ED25519, Signing::Ed),
+        Method::Es256 => pair(
+            &sig::ECDSA_P256_SHA256_FIXED,
+            SigningAlgorithm::Ec(&sig::ECDSA_P256_SHA256_FIXED_SIGNING),
+        ),
+        Method::Es384 => pair(
+            &sig::ECDSA_P384_SHA384_FIXED,
+            SigningAlgorithm::Ec(&sig::ECDSA_P384_SHA384_FIXED_SIGNING),
+        ),
+        Method::Es512 => pair(
+            &sig::ECDSA_P521_SHA512_FIXED,
+            SigningAlgorithm::Ec(&sig::ECDSA_P521_SHA512_FIXED_SIGNING),
+        ),
+        Method::EdDsa => pair(&sig::ED25519, SigningAlgorithm::Ed),
     }
 }
 
@@ -190,16 +199,18 @@ impl Pair {
     fn load_private(&self, file: &[u8]) -> Result<Signer, String> {
         let (kind, der) = find_private(file)?;
         let loaded = match (&self.signs, kind) {
-            (Signing::Rsa(encoding), SectionKind::RsaPrivateKey) => {
+            (SigningAlgorithm::Rsa(encoding), SectionKind::RsaPrivateKey) => {
                 RsaKeyPair::from_der(&der).map(|key| Signer::Rsa(key, *encoding))
             }
-            (Signing::Rsa(encoding), _) => {
+            (SigningAlgorithm::Rsa(encoding), _) => {
                 RsaKeyPair::from_pkcs8(&der).map(|key| Signer::Rsa(key, *encoding))
             }
-            (Signing::Ec(algorithm), _) => {
+            (SigningAlgorithm::Ec(algorithm), _) => {
                 EcdsaKeyPair::from_private_key_der(algorithm, &der).map(Signer::Ec)
             }
-            (Signing::Ed, _) => Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).map(Signer::Ed),
+            (SigningAlgorithm::Ed, _) => {
+                Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).map(Signer::Ed)
+            }
         };
         loaded.map_err(|error| format!("priv-key does not suit the sign-method: {error}"))
     }

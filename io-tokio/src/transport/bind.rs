@@ -191,13 +191,13 @@ fn bind_file(path: &str) -> io::Result<Listener> {
 }
 
 /// The kinds of listeners, on a runtime.
-pub(super) enum Accepting {
+pub(super) enum AsyncListener {
     Port(TcpListener),
     File { listener: UnixListener, _file: Arc<SocketFile> },
     Elsewhere(Box<dyn ConnectionSource>),
 }
 
-impl Accepting {
+impl AsyncListener {
     pub(super) fn new(listener: Listener) -> io::Result<Self> {
         Ok(match listener {
             Listener::Port(listener) => Self::Port(TcpListener::from_std(listener)?),
@@ -265,7 +265,7 @@ mod tests {
         let place = Address::Port { host: "127.0.0.1".to_owned(), port: 0 };
         let bound = bind(&place).unwrap();
         let address = bound.socket_address().unwrap();
-        let accepting = Accepting::new(bound.listener).unwrap();
+        let accepting = AsyncListener::new(bound.listener).unwrap();
         let _client = net::TcpStream::connect(address).unwrap();
         let AcceptedConnection::Port(stream, _) = accepting.accept().await.unwrap() else {
             panic!("a port")

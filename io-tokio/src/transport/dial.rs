@@ -37,7 +37,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::bind::BoxedIo;
 use super::dialed_http2_check::Http2Detector;
-use super::merge_small_frames::Merged;
+use super::merge_small_frames::MergingIo;
 use super::tcp;
 use crate::address::{Address, Url};
 use crate::tls::{Keyring, explain, is_plain_text, with_shown_secret};
@@ -212,7 +212,7 @@ impl Dialer {
             let scheme = if url.is_secure { "https" } else { "http" };
             let endpoint = Endpoint::from_shared(format!("{scheme}://{}", url.authority()));
             let endpoint = endpoint.map_err(|error| DialError::Address(error.to_string()))?;
-            let mut wire = Some(TokioIo::new(Merged::new(wire, 0)));
+            let mut wire = Some(TokioIo::new(MergingIo::new(wire, 0)));
             let lost = || io::Error::other("the connection was lost");
             let connect = tower::service_fn(move |_: Uri| ready(wire.take().ok_or_else(lost)));
             endpoint

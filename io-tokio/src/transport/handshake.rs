@@ -35,7 +35,7 @@ use super::listen::{PREFACE_START, is_half_a_preface};
 use super::pending_connections::PendingConnection;
 use super::{CertifiedName, IsSecure};
 use crate::mutex::Mutex;
-use crate::tls::{InUse, Keyring, check_address, common_name, explain};
+use crate::tls::{CertificateUse, Keyring, check_address, common_name, explain};
 
 /// Timeout for a handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -107,7 +107,7 @@ pub(super) struct RemoteEnd {
     pub(super) address: Option<SocketAddr>,
     is_secure: bool,
     name: Option<CertifiedName>,
-    _certificate: Option<InUse>,
+    _certificate: Option<CertificateUse>,
 }
 
 impl RemoteEnd {
@@ -349,7 +349,7 @@ impl Handshake<'_> {
         let name = named.map(|leaf| CertifiedName(common_name(leaf).unwrap_or_default().into()));
         // Other members report their own certificates.
         let of_client = leaf.as_ref().filter(|_| !self.policy.is_for_peers());
-        let _certificate = of_client.and_then(|leaf| keyring.note_shown(leaf));
+        let _certificate = of_client.and_then(|leaf| keyring.note_client_certificate(leaf));
         if let Some(leaf) = leaf.filter(|_| keyring.security().checks_addresses) {
             self.check_host(leaf).await.map_err(refused)?;
         }

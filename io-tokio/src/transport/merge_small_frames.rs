@@ -35,12 +35,12 @@ const FRAMES_KEPT: usize = 16;
 
 /// A connection whose small DATA frames are merged as they are read.
 #[derive(Debug)]
-pub(super) struct Merged<T> {
+pub(super) struct MergingIo<T> {
     io: T,
     merger: Merger,
 }
 
-impl<T> Merged<T> {
+impl<T> MergingIo<T> {
     /// Wraps a connection whose frames begin after so many bytes.
     pub(super) const fn new(io: T, preface_bytes: usize) -> Self {
         Self {
@@ -50,7 +50,7 @@ impl<T> Merged<T> {
     }
 }
 
-impl<T: AsyncRead + Unpin> AsyncRead for Merged<T> {
+impl<T: AsyncRead + Unpin> AsyncRead for MergingIo<T> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -64,7 +64,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Merged<T> {
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Merged<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for MergingIo<T> {
     super::pass_writes!(io);
 }
 
@@ -175,7 +175,7 @@ mod tests {
 
     /// Merges bytes that are read in pieces of this size.
     fn merged(bytes: &[u8], size: usize) -> Vec<u8> {
-        let mut merger = Merged::new((), 0).merger;
+        let mut merger = MergingIo::new((), 0).merger;
         let piece = |piece: &[u8]| {
             let mut piece = piece.to_vec();
             let kept = merger.merge(&mut piece);

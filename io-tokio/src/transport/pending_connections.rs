@@ -21,12 +21,12 @@ use crate::mutex::Mutex;
 #[derive(Debug)]
 pub(super) struct PendingConnections {
     places: Arc<Semaphore>,
-    silent: Mutex<Silent>,
+    silent: Mutex<SilentConnections>,
 }
 
 /// Connections that the server waits for, the one silent for longest first.
 #[derive(Debug, Default)]
-struct Silent {
+struct SilentConnections {
     begun: u64,
     waiting: BTreeMap<u64, Arc<Notify>>,
 }
@@ -36,7 +36,7 @@ impl PendingConnections {
         Arc::new(Self { places: Arc::new(Semaphore::new(places)), silent: Mutex::default() })
     }
 
-    fn silent(&self) -> MutexGuard<'_, Silent> {
+    fn silent(&self) -> MutexGuard<'_, SilentConnections> {
         self.silent.lock()
     }
 

@@ -35,9 +35,9 @@ const RESULT_AGE_MAX: Duration = Duration::from_secs(60);
 const RESULTS_MAX: usize = 256;
 
 /// The last result for each host and port.
-static RESULTS: Mutex<BTreeMap<(String, u16), Resolved>> = Mutex::new(BTreeMap::new());
+static RESULTS: Mutex<BTreeMap<(String, u16), ResolvedAddresses>> = Mutex::new(BTreeMap::new());
 
-struct Resolved {
+struct ResolvedAddresses {
     at: Instant,
     addresses: Vec<SocketAddr>,
 }
@@ -90,7 +90,8 @@ fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAddr>> {
     results.retain(|other, last| *other != name && last.at.elapsed() < RESULT_AGE_MAX);
     let addresses = found?;
     if results.len() < RESULTS_MAX {
-        results.insert(name, Resolved { at: Instant::now(), addresses: addresses.clone() });
+        results
+            .insert(name, ResolvedAddresses { at: Instant::now(), addresses: addresses.clone() });
     }
     Ok(addresses)
 }

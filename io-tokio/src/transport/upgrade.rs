@@ -33,12 +33,12 @@ impl Upgrade {
 }
 
 /// A body that ends when the server stops; data that is ready by then is still sent.
-pub(super) struct Ending {
+pub(super) struct StoppableBody {
     body: Body,
     stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-impl Ending {
+impl StoppableBody {
     pub(super) fn new(body: Body, mut stop: watch::Receiver<bool>) -> Self {
         let stopped = async move {
             // An error means that the sender is gone, which also ends the body.
@@ -48,7 +48,7 @@ impl Ending {
     }
 }
 
-impl http_body::Body for Ending {
+impl http_body::Body for StoppableBody {
     type Data = Bytes;
     type Error = Status;
 

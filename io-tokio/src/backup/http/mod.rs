@@ -45,12 +45,12 @@ type Sender = SendRequest<HttpRequestBody>;
 pub(super) struct Connector {
     dialer: Dialer,
     proxies: Proxies,
-    idle: Arc<Mutex<Vec<Idle>>>,
+    idle: Arc<Mutex<Vec<IdleConnection>>>,
 }
 
 /// A connection between two requests.
 #[derive(Debug)]
-struct Idle {
+struct IdleConnection {
     server: Url,
     sender: Sender,
     since: Instant,
@@ -130,7 +130,7 @@ impl Connector {
         }
         let mut idle = self.idle.lock();
         if idle.len() < CONNECTIONS_MAX {
-            idle.push(Idle { server: server.clone(), sender, since: Instant::now() });
+            idle.push(IdleConnection { server: server.clone(), sender, since: Instant::now() });
         }
         Ok(Response::from_parts(head, bytes.into()))
     }

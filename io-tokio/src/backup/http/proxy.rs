@@ -59,7 +59,7 @@ fn matches(entry: &str, host: &str, port: u16) -> bool {
     let name = entry.strip_suffix(&format!(":{port}")).unwrap_or(entry);
     let name = name.trim_start_matches(['*', '.', '[']).trim_end_matches(']');
     let is_below = host.strip_suffix(name).is_some_and(|rest| rest.ends_with('.'));
-    entry == "*" || host == entry || host == name || is_below && !name.is_empty()
+    entry == "*" || host == entry || host == name || (is_below && !name.is_empty())
 }
 
 impl Proxy {

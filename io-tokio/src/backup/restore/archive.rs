@@ -9,7 +9,7 @@ use quorate_core::backup::{
     Name, NotFound, Timeline, Wanted,
 };
 
-use super::offers::Offers;
+use super::offers::Suggestions;
 use super::rows::PastRows;
 use super::{Caller, Failure, explain};
 use crate::backup::{Key, Location, ObjectBucket, now_ms};
@@ -20,7 +20,7 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A bucket, and what was in it when it was last listed.
 pub struct Archive {
     /// The bucket.
-    pub bucket: Shown,
+    pub bucket: ProgressBucket,
     /// Its last list.
     pub inventory: Inventory,
     /// Its place.
@@ -48,7 +48,7 @@ impl Archive {
         if let Some(text) = timeline {
             // Origins name a parent without its key.
             let wanted = Timeline::parse(text).into_iter();
-            let keyed = wanted.clone().map(|it| Timeline { key: this.bucket.0.key_id(), ..it });
+            let keyed = wanted.clone().map(|it| Timeline { key: this.bucket.inner.key_id(), ..it });
             let status = caller.command("status");
             let absent = format!("{location} has no timeline {text:?}; {status} lists them");
             let named = wanted.chain(keyed).find(|it| timelines.contains_key(it));
@@ -68,7 +68,8 @@ impl Archive {
             Caller::Command(_) => ObjectBucket::open_waiting(location.clone(), key),
             Caller::Server(_) => ObjectBucket::open(location.clone(), key),
         };
-        let bucket = Shown(bucket.map_err(Failure::new)?, caller.clone());
+        let bucket =
+            ProgressBucket { inner: bucket.map_err(Failure::new)?, caller: caller.clone() };
         let inventory = Inventory::default();
         let location = location.clone();
         let mut this = Self { bucket, inventory, location, named: None };
@@ -77,20 +78,20 @@ impl Archive {
     }
 
     pub(super) const fn caller(&self) -> &Caller {
-        &self.bucket.1
+        &self.bucket.caller
     }
 
     /// Lists the bucket again.
     pub fn reload(&mut self) -> Result<(), Fault> {
         self.caller().check_not_cancelled()?;
         self.inventory = Inventory::default();
-        self.inventory = Inventory::load(&self.bucket.0)?;
+        self.inventory = Inventory::load(&self.bucket.inner)?;
         if let Location::Folder(_) = &self.location {
             // A folder is listed in any order: of two objects that came meanwhile, the first may be
             // missing. A second list has all that are as old.
             let all = self.inventory.timelines.values().flat_map(|it| &it.objects);
             let newest = all.map(|it| it.stored_ms).max();
-            self.inventory.list_again(&self.bucket.0)?;
+            self.inventory.list_again(&self.bucket.inner)?;
             for contents in self.inventory.timelines.values_mut() {
                 contents.objects.retain(|it| Some(it.stored_ms) <= newest);
             }
@@ -143,7 +144,7 @@ impl Archive {
 
     /// Refuses a timeline that has another key than the given one.
     pub fn check_key(&self, timeline: Timeline) -> Result<(), Failure> {
-        let advice = match (timeline.key, self.bucket.0.key_id()) {
+        let advice = match (timeline.key, self.bucket.inner.key_id()) {
             (needed, given) if needed == given => return Ok(()),
             (0, _) => {
                 "is not encrypted, so the key cannot vouch for it; leave --backup-key-file out"
@@ -168,37 +169,37 @@ impl Archive {
             let catalog = self.catalog(timeline, &damage)?;
             let contents = self.contents(timeline)?;
             let found = contents.find(&self.bucket, &catalog, wanted);
-            let faults = match found
-                .and_then(|it| Ok((it.route.restore(&self.bucket, history)?, it)))
-            {
-                Err(NotFound::Fault(fault)) => vec![fault],
-                Err(why) => {
-                    let catalog = &catalog;
-                    let why = &why;
-                    let offers = Offers { archive: self, timeline, contents, catalog, wanted, why };
-                    let faults = offers.find_damage();
-                    if faults.is_empty() {
-                        return Err(explain::not_found(&offers).into());
+            let faults =
+                match found.and_then(|it| Ok((it.route.restore(&self.bucket, history)?, it))) {
+                    Err(NotFound::Fault(fault)) => vec![fault],
+                    Err(why) => {
+                        let catalog = &catalog;
+                        let why = &why;
+                        let offers =
+                            Suggestions { archive: self, timeline, contents, catalog, wanted, why };
+                        let faults = offers.find_damage();
+                        if faults.is_empty() {
+                            return Err(explain::not_found(&offers).into());
+                        }
+                        faults
                     }
-                    faults
-                }
-                Ok((restore, found)) => {
-                    let rows = Arc::new(PastRows::new(self.bucket.clone(), restore));
-                    match (work(self, &found, &rows), rows.fault()) {
-                        (Err(_), Some(fault)) => vec![fault],
-                        (done, _) => {
-                            let early = explain::known_until(contents, &found, wanted);
-                            let warnings = explain::damage(contents, &catalog);
-                            let warnings = warnings.chain(early.filter(|_| done.is_ok()));
-                            let warnings = warnings.chain(explain::uncertain(&found));
-                            let warnings =
-                                warnings.chain(explain::clock_ahead(self, contents, wanted));
-                            warnings.for_each(|it| self.caller().warn(&it));
-                            return done;
+                    Ok((restore, found)) => {
+                        let rows = Arc::new(PastRows::new(self.bucket.clone(), restore));
+                        match (work(self, &found, &rows), rows.fault()) {
+                            (Err(_), Some(fault)) => vec![fault],
+                            (done, _) => {
+                                let early = explain::known_until(contents, &found, wanted);
+                                let warnings = explain::damage(contents, &catalog);
+                                let warnings = warnings.chain(early.filter(|_| done.is_ok()));
+                                let warnings = warnings.chain(explain::uncertain(&found));
+                                let warnings =
+                                    warnings.chain(explain::clock_ahead(self, contents, wanted));
+                                warnings.for_each(|it| self.caller().warn(&it));
+                                return done;
+                            }
                         }
                     }
-                }
-            };
+                };
             if let Some(fault) = faults.iter().find(|fault| fault.object().is_none()) {
                 return Err(fault.clone().into());
             }
@@ -226,15 +227,18 @@ impl Archive {
 
 /// A bucket that shows the progress of long reads.
 #[derive(Clone)]
-pub struct Shown(ObjectBucket, Caller);
+pub struct ProgressBucket {
+    inner: ObjectBucket,
+    caller: Caller,
+}
 
-impl BucketRead for Shown {
+impl BucketRead for ProgressBucket {
     fn get(&self, names: Vec<Name>) -> Bodies {
         let total = names.len();
-        self.1.with_progress(self.0.get(names), total)
+        self.caller.with_progress(self.inner.get(names), total)
     }
 
     fn get_one(&self, name: &Name) -> Result<bytes::Bytes, Fault> {
-        self.0.get_one(name)
+        self.inner.get_one(name)
     }
 }

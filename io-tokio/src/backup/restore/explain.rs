@@ -5,7 +5,7 @@ use quorate_core::backup::{
 };
 
 use super::archive::Archive;
-use super::offers::Offers;
+use super::offers::Suggestions;
 use super::{Caller, Failure, time};
 use crate::clock::now_ms;
 
@@ -160,8 +160,8 @@ pub(super) fn uncertain(found: &Found) -> Option<String> {
 }
 
 /// Says why a state cannot be restored, and what can.
-pub(super) fn not_found(offers: &Offers<'_>) -> Failure {
-    let Offers { archive, timeline, catalog, wanted, why, .. } = *offers;
+pub(super) fn not_found(offers: &Suggestions<'_>) -> Failure {
+    let Suggestions { archive, timeline, catalog, wanted, why, .. } = *offers;
     let (state, time_ms) = match wanted {
         Wanted::Revision(revision) => (format!("revision {revision}"), 0),
         Wanted::Entry(index) => (format!("the state after entry {index}"), 0),

@@ -15,10 +15,10 @@ const BEFORE: &str = "the newest state before it that can";
 const AFTER: &str = "the oldest state after it that can";
 
 /// A state, with the words that introduce it.
-type Offer = (&'static str, Point);
+type Suggestion = (&'static str, Point);
 
 /// A timeline that lacks the wanted state.
-pub(super) struct Offers<'a> {
+pub(super) struct Suggestions<'a> {
     pub(super) archive: &'a Archive,
     pub(super) timeline: Timeline,
     pub(super) contents: &'a Contents,
@@ -27,7 +27,7 @@ pub(super) struct Offers<'a> {
     pub(super) why: &'a NotFound,
 }
 
-impl Offers<'_> {
+impl Suggestions<'_> {
     /// One line for each state.
     pub(super) fn lines(&self) -> Vec<String> {
         let line = |(what, point)| format!("{what} is {}{}", show(point), self.way_to(point));
@@ -56,7 +56,7 @@ impl Offers<'_> {
         faults.take_while(|fault| fault.object().is_some()).collect()
     }
 
-    fn states(&self) -> Vec<Offer> {
+    fn states(&self) -> Vec<Suggestion> {
         let known = match self.why {
             NotFound::Unknown(until, None) => vec![("the last known state", *until)],
             NotFound::Unknown(until, Some(from)) => {
@@ -69,7 +69,8 @@ impl Offers<'_> {
             _ => return self.around(self.wanted),
         };
         // Heartbeats also name states whose objects are lost, have expired, or have no base.
-        let is_new = |(_, near): &Offer| known.iter().all(|(_, it)| it.revision != near.revision);
+        let is_new =
+            |(_, near): &Suggestion| known.iter().all(|(_, it)| it.revision != near.revision);
         let mut states = Vec::new();
         for &(what, point) in &known {
             states.push((what, point));
@@ -82,7 +83,7 @@ impl Offers<'_> {
     }
 
     /// The nearest states on both sides of one that cannot be restored.
-    fn around(&self, wanted: Wanted) -> Vec<Offer> {
+    fn around(&self, wanted: Wanted) -> Vec<Suggestion> {
         let spans = &self.catalog.spans;
         let before = spans.iter().rfind(|span| wanted.admits(span.first()));
         if let Some(span) = before.filter(|span| !wanted.admits(span.last())) {
@@ -122,7 +123,7 @@ impl Offers<'_> {
 }
 
 /// The ends of the segment that has the wanted state, but not its time.
-fn within(span: &Span, wanted: Wanted) -> Vec<Offer> {
+fn within(span: &Span, wanted: Wanted) -> Vec<Suggestion> {
     let mut ends = span.segments.iter().map(|segment| segment.name.last);
     let before = ends.clone().take_while(|end| wanted.admits(*end)).last();
     let after = ends.find(|end| !wanted.admits(*end));

@@ -8,12 +8,12 @@ use quorate_core::backup::{Bodies, BucketRead as _, Fault, Point, Restore};
 use quorate_core::error::StorageFault;
 use quorate_core::storage::{StateRead, Table};
 
-use super::archive::Shown;
+use super::archive::ProgressBucket;
 
 /// A snapshot of a past store. Scans of records are cheap while each goes on where the last ended;
 /// one that goes back reads all objects again.
 pub struct PastRows {
-    bucket: Shown,
+    bucket: ProgressBucket,
     /// The result of the first pass.
     pub restore: Restore,
     cursor: Mutex<Cursor>,
@@ -29,7 +29,7 @@ struct Cursor {
 }
 
 impl PastRows {
-    pub(super) fn new(bucket: Shown, restore: Restore) -> Self {
+    pub(super) fn new(bucket: ProgressBucket, restore: Restore) -> Self {
         Self { bucket, restore, cursor: Mutex::default() }
     }
 
@@ -77,7 +77,7 @@ impl StateRead for PastRows {
         while cursor.fault.is_none() {
             let first = cursor.records.partition_point(|(key, _)| key < from);
             for (key, value) in &cursor.records[first..] {
-                if !until.is_empty() && key >= until || visit(key, value).is_break() {
+                if (!until.is_empty() && key >= until) || visit(key, value).is_break() {
                     return Ok(());
                 }
             }

@@ -9,9 +9,9 @@ use std::time::UNIX_EPOCH;
 use bytes::Bytes;
 use quorate_core::disk_budget::Work;
 
-use super::{NoObject, Visit, is_timeline};
+use super::{NoObject, ObjectVisitor, is_timeline};
 use crate::backup::envelope::OBJECT_BYTES_MAX;
-use crate::disk::budget::Claim;
+use crate::disk::budget::SpaceClaim;
 
 /// The most folders above a listed file. Foreign trees may be huge, and links may form a circle.
 const DEPTH_MAX: usize = 3;
@@ -23,11 +23,15 @@ const DRAFT: char = '#';
 pub(super) struct Folder(pub(super) PathBuf);
 
 impl Folder {
-    pub(super) fn list(&self, folder: Option<&str>, visit: Visit<'_>) -> Result<(), String> {
+    pub(super) fn list(
+        &self,
+        folder: Option<&str>,
+        visit: ObjectVisitor<'_>,
+    ) -> Result<(), String> {
         self.walk(&folder.map(|it| format!("{it}/")).unwrap_or_default(), visit)
     }
 
-    fn walk(&self, folder: &str, visit: Visit<'_>) -> Result<(), String> {
+    fn walk(&self, folder: &str, visit: ObjectVisitor<'_>) -> Result<(), String> {
         self.each_entry(folder, &mut |name, found| {
             let path = format!("{folder}{name}");
             let is_draft = name.rsplit_once(DRAFT).is_some_and(|it| it.1.parse::<u64>().is_ok());
@@ -110,7 +114,7 @@ impl Folder {
         if folder != self.0 && mode & 0o007 != 0 {
             let _ = fs::set_permissions(folder, Permissions::from_mode(mode & !0o007));
         }
-        let claim = Claim::begin(Work::Diagnostics, folder, object.len() as u64);
+        let claim = SpaceClaim::begin(Work::Diagnostics, folder, object.len() as u64);
         let _claim = claim.map_err(|refusal| refusal.to_string())?;
         let write = || {
             let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;

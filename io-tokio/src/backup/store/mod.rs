@@ -28,7 +28,7 @@ pub(super) enum NoObject {
 }
 
 /// Gets the path, the size in bytes and the time of an object, in milliseconds since 1970.
-type Visit<'a> = &'a mut dyn FnMut(&str, u64, u64);
+type ObjectVisitor<'a> = &'a mut dyn FnMut(&str, u64, u64);
 
 /// The objects at a location. Its calls block, and must not be made by an asynchronous task.
 /// An error names the location, and says what to do.
@@ -71,7 +71,11 @@ impl Store {
     }
 
     /// Visits each object in `folder`, or all, in any order. Foreign ones may be among them.
-    pub(super) fn list(&self, folder: Option<&str>, visit: Visit<'_>) -> Result<(), String> {
+    pub(super) fn list(
+        &self,
+        folder: Option<&str>,
+        visit: ObjectVisitor<'_>,
+    ) -> Result<(), String> {
         self.locate(match &self.backend {
             Backend::Folder(root) => root.list(folder, visit),
             Backend::S3(client) => client.list(folder, visit),

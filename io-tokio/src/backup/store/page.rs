@@ -9,12 +9,12 @@ use quick_xml::events::Event;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::Visit;
+use super::ObjectVisitor;
 
 const NO_LIST: &str = "the server's answer is no list of S3; correct the endpoint";
 
 /// Visits the objects and, with a slash at their end, the folders. Returns the next page's token.
-pub(super) fn parse(page: &[u8], visit: Visit<'_>) -> Result<Option<String>, &'static str> {
+pub(super) fn parse(page: &[u8], visit: ObjectVisitor<'_>) -> Result<Option<String>, &'static str> {
     let page = String::from_utf8_lossy(page);
     let mut reader = Reader::from_str(&page);
     reader.config_mut().allow_dangling_amp = true;

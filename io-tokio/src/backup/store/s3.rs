@@ -20,7 +20,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::runtime::Runtime;
 
 use super::credentials::{self, Credentials};
-use super::{NoObject, Visit, page};
+use super::{NoObject, ObjectVisitor, page};
 use crate::background;
 use crate::backup::envelope::OBJECT_BYTES_MAX;
 use crate::backup::http::{CONNECTIONS_MAX, Connector, Variables};
@@ -127,7 +127,11 @@ impl Client {
         })
     }
 
-    pub(super) fn list(&self, folder: Option<&str>, visit: Visit<'_>) -> Result<(), String> {
+    pub(super) fn list(
+        &self,
+        folder: Option<&str>,
+        visit: ObjectVisitor<'_>,
+    ) -> Result<(), String> {
         let folder = folder.map(|it| format!("{it}/")).unwrap_or_default();
         self.each_key(&folder, "", &mut |path, bytes, stored_ms| {
             // Consoles create such keys to show an empty folder.
@@ -145,7 +149,12 @@ impl Client {
         })
     }
 
-    fn each_key(&self, folder: &str, options: &str, visit: Visit<'_>) -> Result<(), String> {
+    fn each_key(
+        &self,
+        folder: &str,
+        options: &str,
+        visit: ObjectVisitor<'_>,
+    ) -> Result<(), String> {
         let encode = |text: &str| utf8_percent_encode(text, QUERY).to_string();
         let prefix = encode(&format!("{}{folder}", self.prefix));
         let first = format!("{}?list-type=2&prefix={prefix}{options}", self.url);

@@ -69,7 +69,7 @@ fn refused(why: impl Into<String>) -> BootstrapError {
 }
 
 /// The content of the registry.
-struct Found {
+struct RegistryContent {
     size: usize,
     /// The values that members wrote, in order of registration.
     members: Vec<String>,
@@ -119,7 +119,7 @@ impl Registry {
     }
 
     /// Reads the size and the members, retrying until that succeeds.
-    async fn read(&mut self) -> Result<Found, BootstrapError> {
+    async fn read(&mut self) -> Result<RegistryContent, BootstrapError> {
         let size = loop {
             let key = format!("{}/_config/size", self.prefix);
             match self.range(key, false).await {
@@ -205,7 +205,11 @@ impl Registry {
 }
 
 /// Sorts the members by registration. Fails if the cluster is full without this member.
-fn place(own_key: &str, size: usize, mut found: RangeResponse) -> Result<Found, BootstrapError> {
+fn place(
+    own_key: &str,
+    size: usize,
+    mut found: RangeResponse,
+) -> Result<RegistryContent, BootstrapError> {
     found.kvs.sort_by_key(|kv| kv.create_revision);
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).trim().to_owned();
     let members = found.kvs.iter().map(|kv| (text(&kv.key), text(&kv.value)));
@@ -215,7 +219,11 @@ fn place(own_key: &str, size: usize, mut found: RangeResponse) -> Result<Found, 
         return Err(refused("cluster is full"));
     }
     let members = members.into_iter().map(|(_, value)| value).collect();
-    Ok(Found { size, members, revision: found.header.map_or(0, |header| header.revision) })
+    Ok(RegistryContent {
+        size,
+        members,
+        revision: found.header.map_or(0, |header| header.revision),
+    })
 }
 
 fn parse_size(found: &RangeResponse) -> Result<usize, BootstrapError> {

@@ -14,7 +14,7 @@ use quorate_proto::raftpb;
 use super::receive::{Incoming, SnapshotError, give_up, remove};
 use super::send::SnapshotChunks;
 use crate::bolt::BoltFile;
-use crate::disk::budget::Claim;
+use crate::disk::budget::SpaceClaim;
 use crate::disk::fault;
 use crate::overlay::Overlay;
 
@@ -43,7 +43,7 @@ impl Incoming {
         &self,
         file: BoltFile,
         announce: raftpb::Message,
-        claim: &mut Claim,
+        claim: &mut SpaceClaim,
     ) -> Result<raftpb::Message, SnapshotError> {
         let about = announce.snapshot.as_ref().and_then(|it| it.metadata.as_ref());
         if about.map(|about| about.index) != Some(stored_metadata(&file)?.index.get()) {
@@ -63,7 +63,7 @@ impl Incoming {
 fn write(
     folder: &Path,
     pieces: &mut dyn Iterator<Item = Result<Bytes, String>>,
-    claim: &mut Claim,
+    claim: &mut SpaceClaim,
 ) -> Result<BoltFile, SnapshotError> {
     let path = folder.join("db");
     let failed = |error| fault("cannot write", &path, &error);

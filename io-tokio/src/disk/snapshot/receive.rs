@@ -17,7 +17,7 @@ use quorate_proto::raftpb;
 
 use super::READY_MAX;
 use super::send::{SnapshotChunks, add_row};
-use crate::disk::budget::Claim;
+use crate::disk::budget::SpaceClaim;
 use crate::disk::store::{Change, Generation, PackedKey, StoredSize, store_fault, uses_segments};
 use crate::disk::{SnapshotWrite, sync_tree};
 use crate::mutex::Mutex;
@@ -98,14 +98,14 @@ impl Incoming {
     }
 
     /// Begins to receive a snapshot, if there is no other and enough disk space.
-    pub(super) fn begin(&self) -> Result<(MutexGuard<'_, ()>, Claim), SnapshotError> {
+    pub(super) fn begin(&self) -> Result<(MutexGuard<'_, ()>, SpaceClaim), SnapshotError> {
         let only_one = match self.receiving.try_lock() {
             Err(TryLockError::WouldBlock) => return Err(SnapshotError::Busy),
             Ok(guard) => guard,
             Err(TryLockError::Poisoned(guard)) => guard.into_inner(),
         };
         // Neither protocol tells a snapshot's size.
-        let claim = Claim::begin(Work::IncomingSnapshot, &self.folder, 0);
+        let claim = SpaceClaim::begin(Work::IncomingSnapshot, &self.folder, 0);
         Ok((only_one, claim.map_err(|_| SnapshotError::Full)?))
     }
 
@@ -113,18 +113,18 @@ impl Incoming {
     pub(super) fn take_in(
         &self,
         mut chunks: impl Iterator<Item = SnapshotChunk>,
-        claim: &mut Claim,
+        claim: &mut SpaceClaim,
     ) -> Result<raftpb::Message, SnapshotError> {
         let Some(Chunk::Header(header)) = chunks.next().and_then(|chunk| chunk.chunk) else {
             return Err(SnapshotError::Malformed("it does not begin with a header"));
         };
         let announce =
             header.announce.ok_or(SnapshotError::Malformed("its header holds no message"))?;
-        let Some(about) = announce.snapshot.as_ref().and_then(|it| it.metadata.as_ref()) else {
+        let Some(metadata) = announce.snapshot.as_ref().and_then(|it| it.metadata.as_ref()) else {
             return Err(SnapshotError::Malformed("its message has no snapshot metadata"));
         };
-        let index = LogIndex(about.index);
-        let term = Term(about.term);
+        let index = LogIndex(metadata.index);
+        let term = Term(metadata.term);
         let path = self.folder.join(format!("{:016x}-{:016x}.incoming", index.get(), term.get()));
         let staged = Staged { index, term, path };
         self.forget(&staged);
@@ -214,42 +214,44 @@ pub(in crate::disk) fn copy(path: &Path, rows: Arc<dyn StateRead>) -> Result<(),
 /// Creates the database in `path` from the chunks after the header.
 fn fill(path: &Path, chunks: impl Iterator<Item = SnapshotChunk>) -> Result<(), SnapshotError> {
     let generation = Generation::open(path)?;
-    let mut filling = Filling::default();
+    let mut totals = ReceivedTotals::default();
     let mut chunks = chunks.filter_map(|chunk| chunk.chunk).peekable();
-    let mut before = None;
+    let mut previous_table = None;
     while let Some(Chunk::Rows(rows)) = chunks.peek() {
         let table = Table::from_number(rows.table);
-        if table.is_none() || table <= before {
+        if table.is_none() || table <= previous_table {
             return Err(SnapshotError::Malformed("its tables are unknown or out of order"));
         }
-        before = table;
+        previous_table = table;
         if let Some(table) = table {
-            filling.table(&generation, table, &mut chunks)?;
+            totals.receive_table(&generation, table, &mut chunks)?;
         }
     }
     match chunks.next() {
-        Some(Chunk::End(end)) => filling.finish(&generation, &end)?,
+        Some(Chunk::End(end)) => totals.finish(&generation, &end)?,
         Some(_) => {
             return Err(SnapshotError::Malformed("it has an unexpected chunk after its rows"));
         }
         None => return Err(SnapshotError::CutOff),
     }
     drop(generation);
+    // fjall does not sync the names of its tables' folders. All must be durable before the
+    // installation, which only renames this folder.
     sync_tree(path)?;
     Ok(())
 }
 
 /// Counts and checksum of the rows received so far.
 #[derive(Default)]
-struct Filling {
+struct ReceivedTotals {
     rows: u64,
     crc: u32,
     size: StoredSize,
 }
 
-impl Filling {
+impl ReceivedTotals {
     /// Receives all rows of one table.
-    fn table(
+    fn receive_table(
         &mut self,
         generation: &Generation,
         table: Table,

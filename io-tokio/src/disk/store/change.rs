@@ -10,7 +10,7 @@ use quorate_core::schema::checksum;
 use quorate_core::storage::{Table, Write};
 
 use super::generation::CHECKSUM_COPY;
-use super::segments::{Appended, Segments};
+use super::segments::{AppendedBlocks, Segments};
 use super::{Generation, StoredSize, store_fault};
 
 /// Nothing is visible before [`commit`](Self::commit). Other changes and new snapshots wait.
@@ -32,7 +32,8 @@ impl<'a> Change<'a> {
         Self { generation, published, segments, batch, shrunk: BTreeSet::new() }
     }
 
-    /// Writes a row, whose key must have been checked. A record written like this is loose.
+    /// Writes a row, whose key must have been checked. A record written like this is *loose*: it is
+    /// in fjall, not in a segment.
     pub(super) fn write(&mut self, Write { table, key, value }: Write) {
         if table == Table::Meta && key == checksum::NAME {
             self.note(CHECKSUM_COPY, value.clone());
@@ -73,7 +74,7 @@ impl<'a> Change<'a> {
     }
 
     /// Lists new blocks.
-    pub(in crate::disk) fn append(&mut self, all: Vec<Appended>) {
+    pub(in crate::disk) fn append(&mut self, all: Vec<AppendedBlocks>) {
         for appended in all {
             self.segments.append(appended, &mut self.batch, &self.generation.notes);
         }
@@ -92,6 +93,8 @@ impl<'a> Change<'a> {
         }
         let path = self.generation.path();
         self.batch.commit().map_err(|e| store_fault("cannot write to", path, &e))?;
+        // The lock is held from `of` until here, so no snapshot sees fjall's new rows with the old
+        // list.
         *self.published = self.segments;
         Ok(())
     }

@@ -15,7 +15,7 @@ use quorate_core::error::StorageFault;
 use quorate_core::schema::meta;
 use quorate_core::storage::{Table, Write};
 
-use super::pending::Pending;
+use super::pending::PendingRows;
 use super::segments::{PackedKey, SegmentFile, SegmentWriter};
 use super::{Change, Generation, StoredSize};
 
@@ -55,7 +55,7 @@ impl Checkpoints {
     pub(super) fn write(
         &mut self,
         generation: &Generation,
-        pending: &Pending,
+        pending: &PendingRows,
         size: &StoredSize,
         uses_segments: bool,
     ) -> Result<(), StorageFault> {
@@ -63,6 +63,8 @@ impl Checkpoints {
         for table in Table::ALL {
             for (key, value) in pending.scan(table, &[], &[]) {
                 let packed = (table == Table::Key).then(|| PackedKey::of(key)).flatten();
+                // Segments hold ascending keys, so only a record after all written ones can be
+                // appended.
                 if let (Some(new), Some(value)) = (packed.filter(|_| packed > self.last), value) {
                     self.last = Some(new);
                     if uses_segments {
@@ -73,6 +75,8 @@ impl Checkpoints {
                 writes.push(Write { table, key: key.clone(), value: value.cloned() });
             }
         }
+        // The blocks are durable before the batch that lists them. fjall may persist that batch at
+        // any time, and a crash must not leave a list of blocks that do not exist.
         let appended = self.writer.sync()?;
         let mut change = Change::of(generation);
         change.append(appended);

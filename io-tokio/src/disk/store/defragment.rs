@@ -1,5 +1,8 @@
 //! Defragmentation: gives the space of removed rows back, a segment at a time.
 //!
+//! A *loose* record is stored in fjall instead of a segment. A segment is *listed* once the store's
+//! list of segments has it; a file that is not listed is garbage.
+//!
 //! 1. Loose records move to segments, if there is space for a copy of all: fjall frees theirs only
 //!    in step 3. No copy is listed before the last is written, so a move that is given up leaves
 //!    nothing behind.
@@ -22,10 +25,10 @@ use quorate_core::error::StorageFault;
 use quorate_core::storage::{Table, Write};
 use tracing::{info, warn};
 
-use super::segments::{Appended, PackedKey, Segment, SegmentFile};
+use super::segments::{AppendedBlocks, PackedKey, Segment, SegmentFile};
 use super::{Change, Generation, blame_unreadable, store_fault};
-use crate::disk::budget::Claim;
-use crate::disk::removal::Doomed;
+use crate::disk::budget::SpaceClaim;
+use crate::disk::removal::FileToFree;
 use crate::disk::{CompactionPriority, fault};
 
 /// Bytes copied between two pauses.
@@ -48,22 +51,22 @@ pub(super) struct Defragmentation {
 }
 
 /// Leaves the disk and the processor to others for half of the time.
-struct Pace {
+struct Throttle {
     gives_way: bool,
     waits_for_readers: bool,
     since: Instant,
     bytes: usize,
 }
 
-impl Pace {
+impl Throttle {
     fn add(&mut self, bytes: usize) {
         self.bytes += bytes;
         if self.bytes >= PIECE_BYTES {
-            self.rest();
+            self.pause();
         }
     }
 
-    fn rest(&mut self) {
+    fn pause(&mut self) {
         crate::test_points::pass("defragment-step");
         if self.gives_way {
             sleep(self.since.elapsed());
@@ -82,9 +85,9 @@ impl Pace {
             self.waits_for_readers = Instant::now() < deadline;
         }
         let is_unused = self.gives_way && Arc::strong_count(&file) == 1;
-        let doomed = is_unused.then(|| Doomed::hold(&file.path())).flatten();
+        let to_free = is_unused.then(|| FileToFree::hold(&file.path())).flatten();
         drop(file);
-        doomed.into_iter().for_each(Doomed::free);
+        to_free.into_iter().for_each(FileToFree::free);
         self.since = Instant::now();
     }
 }
@@ -96,15 +99,15 @@ impl Defragmentation {
         let gives_way = priority != CompactionPriority::AtOnce;
         let since = Instant::now();
         let waits_for_readers = gives_way;
-        let pace = &mut Pace { gives_way, waits_for_readers, since, bytes: 0 };
+        let throttle = &mut Throttle { gives_way, waits_for_readers, since, bytes: 0 };
         let is_incremental = priority == CompactionPriority::Incremental;
         let records = self.generation.table(Table::Key);
         let has_loose = self.generation.segments().loose_from.is_some() || records.disk_space() > 0;
-        // Garbage must go all the more if there is no space for the move.
-        let moved = self.move_loose_records(pace);
+        // A failed move does not end the run: if space was lacking, garbage must be freed urgently.
+        let moved = self.move_loose_records(throttle);
         let is_complete = !is_incremental && self.work == Work::RequestedDefragmentation;
         for first_keys in self.plan(is_complete) {
-            self.rewrite(&first_keys, pace)?;
+            self.rewrite(&first_keys, throttle)?;
         }
         let is_due = |table: &&Keyspace| match *table == records {
             true => moved.is_ok() && (has_loose || !is_incremental),
@@ -112,7 +115,7 @@ impl Defragmentation {
         };
         self.generation.keyspaces().filter(is_due).try_for_each(|table| self.merge(table))?;
         match moved {
-            // A run that failed would delay the next collection of garbage.
+            // Reported as a success, because a failure would delay the next automatic run.
             Err(fault) if self.work == Work::AutomaticDefragmentation => {
                 warn!(error = fault.what, "cannot move the store's records to segments yet");
                 Ok(())
@@ -132,7 +135,7 @@ impl Defragmentation {
     }
 
     /// Replaces neighbouring segments by a copy of their live records.
-    fn rewrite(&self, first_keys: &[Bytes], pace: &mut Pace) -> Result<(), StorageFault> {
+    fn rewrite(&self, first_keys: &[Bytes], throttle: &mut Throttle) -> Result<(), StorageFault> {
         let generation = &*self.generation;
         let old: Vec<Arc<Segment>> = {
             let segments = generation.segments();
@@ -147,13 +150,15 @@ impl Defragmentation {
             let (key, value) = record.map_err(|fault| generation.note_damage(fault))?;
             claim.ask(value.len()).map_err(|refusal| self.refused(refusal))?;
             writer.push(key, &value)?;
-            pace.add(value.len());
+            throttle.add(value.len());
         }
         let appended = writer.sync()?;
         let mut change = Change::of(generation);
         if generation.is_over() {
             return Ok(());
         }
+        // Writes went on during the copy. Records that they removed are still in the copy, and
+        // would come back unless this change removes them again.
         let mut removed = Vec::new();
         for segment in &old {
             let first_key = segment.first_key();
@@ -166,19 +171,21 @@ impl Defragmentation {
         }
         change.commit()?;
         generation.sync()?;
+        // The old files go only after the sync: until then, a crash brings back the list that names
+        // them.
         let files: Vec<_> = old.into_iter().map(|segment| Arc::clone(&segment.file)).collect();
-        files.into_iter().for_each(|file| pace.remove(file));
+        files.into_iter().for_each(|file| throttle.remove(file));
         Ok(())
     }
 
-    fn move_loose_records(&self, pace: &mut Pace) -> Result<(), StorageFault> {
+    fn move_loose_records(&self, throttle: &mut Throttle) -> Result<(), StorageFault> {
         let generation = &*self.generation;
         while self.uses_segments && generation.can_move_loose_records() && !generation.is_over() {
-            let mut copies = self.copy_loose_records(pace)?.into_iter();
+            let mut copies = self.copy_loose_records(throttle)?.into_iter();
             crate::test_points::pass("records-copied");
-            while !generation.is_over() && self.list(copies.next())? {
+            while !generation.is_over() && self.replace_with_copy(copies.next())? {
                 generation.sync()?;
-                pace.rest();
+                throttle.pause();
             }
             if !generation.can_move_loose_records() {
                 info!("moved the store's records to segments");
@@ -198,21 +205,24 @@ impl Defragmentation {
     }
 
     /// Copies the loose records up to the next segment. The files go unless they are listed.
-    fn copy_loose_records(&self, pace: &mut Pace) -> Result<Vec<Appended>, StorageFault> {
+    fn copy_loose_records(
+        &self,
+        throttle: &mut Throttle,
+    ) -> Result<Vec<AppendedBlocks>, StorageFault> {
         let generation = &*self.generation;
         let mut claim = self.claim(self.loose_bytes())?;
         let mut writer = generation.segment_writer();
         let mut next = generation.segments().loose_from.clone();
         let mut copied = 0;
-        let mut told_at = None::<Instant>;
+        let mut logged_at = None::<Instant>;
         while let Some(from) = next.take().filter(|_| !generation.is_over()) {
-            if told_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
+            if logged_at.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
                 info!(
                     moved = copied,
                     total = self.in_use,
                     "moving the store's records to segments"
                 );
-                told_at = Some(Instant::now());
+                logged_at = Some(Instant::now());
             }
             // Read in pieces, because an iterator keeps the files that fjall has replaced.
             let rows = generation.table(Table::Key).range::<&[u8], _>(&from[..]..);
@@ -228,7 +238,7 @@ impl Defragmentation {
                 }
                 claim.ask(value.len()).map_err(|refusal| self.refused(refusal))?;
                 writer.push(packed, &value)?;
-                pace.add(value.len());
+                throttle.add(value.len());
                 copied += super::size::weight(key.len(), value.len());
             }
         }
@@ -237,13 +247,13 @@ impl Defragmentation {
 
     /// Replaces the first loose records by their copy, and returns whether it did. Without a copy,
     /// only finds the first loose record.
-    fn list(&self, copy: Option<Appended>) -> Result<bool, StorageFault> {
+    fn replace_with_copy(&self, copy: Option<AppendedBlocks>) -> Result<bool, StorageFault> {
         let generation = &*self.generation;
         let mut change = Change::of(generation);
         let Some(from) = change.segments.loose_from.clone() else { return Ok(false) };
         let removal = |key| Write { table: Table::Key, key, value: None };
         // The remaining ones were removed while they were copied.
-        let mut copied: BTreeSet<PackedKey> = copy.iter().flat_map(Appended::keys).collect();
+        let mut copied: BTreeSet<PackedKey> = copy.iter().flat_map(AppendedBlocks::keys).collect();
         let last = copied.last().map(|key| key.to_bytes());
         let mut rest_from = None;
         for row in generation.table(Table::Key).range::<&[u8], _>(&from[..]..) {
@@ -281,8 +291,8 @@ impl Defragmentation {
         })
     }
 
-    fn claim(&self, bytes: u64) -> Result<Claim, StorageFault> {
-        let claim = Claim::begin(self.work, self.generation.path(), bytes);
+    fn claim(&self, bytes: u64) -> Result<SpaceClaim, StorageFault> {
+        let claim = SpaceClaim::begin(self.work, self.generation.path(), bytes);
         claim.map_err(|refusal| self.refused(refusal))
     }
 

@@ -15,7 +15,7 @@ use quorate_core::error::StorageFault;
 use quorate_core::schema::{checksum, meta};
 use quorate_core::storage::Table;
 
-use super::journal_check::Reach;
+use super::journal_check::JournalEnd;
 use super::merge_space::MergeSpace;
 use super::record_cache::RecordCache;
 use super::segments::{SegmentFolder, SegmentWriter, Segments};
@@ -63,7 +63,7 @@ pub(in crate::disk) struct Generation {
     /// The first damage that a read found.
     damage: OnceLock<StorageFault>,
     /// The end of the journals when the database was opened.
-    reach: Option<Reach>,
+    journal_end: Option<JournalEnd>,
     /// Whether the database lacked synced batches when it was opened.
     has_lost_batches: bool,
     /// Dropped last, after the database is closed.
@@ -97,7 +97,7 @@ impl Drop for Generation {
 }
 
 /// Runs `start` on a thread with a higher niceness, which the workers that it starts inherit.
-fn below_others<T: Send>(start: impl FnOnce() -> fjall::Result<T> + Send) -> fjall::Result<T> {
+fn with_low_priority<T: Send>(start: impl FnOnce() -> fjall::Result<T> + Send) -> fjall::Result<T> {
     let body = || {
         background::give_way(WORKERS_NICENESS);
         start()
@@ -111,14 +111,14 @@ fn below_others<T: Send>(start: impl FnOnce() -> fjall::Result<T> + Send) -> fja
 impl Generation {
     /// Opens the database in `path`, or creates it.
     pub(in crate::disk) fn open(path: &Path) -> Result<Self, StorageFault> {
-        let reach = if path.is_dir() { Some(check(path)?) } else { None };
-        let mut this = Self::open_checked(path, reach)?;
+        let journal_end = if path.is_dir() { Some(check(path)?) } else { None };
+        let mut this = Self::open_checked(path, journal_end)?;
         this.settle_checksum()?;
         this.load_segments()?;
         Ok(this)
     }
 
-    fn open_checked(path: &Path, reach: Option<Reach>) -> Result<Self, StorageFault> {
+    fn open_checked(path: &Path, journal_end: Option<JournalEnd>) -> Result<Self, StorageFault> {
         let failed = |e| store_fault("cannot open", path, &e);
         let is_over = Arc::default();
         let merges = MergeSpace { folder: path.to_path_buf(), is_over: Arc::clone(&is_over) };
@@ -131,7 +131,7 @@ impl Generation {
             .manual_journal_persist(true)
             .with_compaction_filter_factories(Arc::new(filters))
             .worker_threads(WORKERS);
-        let database = below_others(|| builder.open()).map_err(failed)?;
+        let database = with_low_priority(|| builder.open()).map_err(failed)?;
         let options = || {
             KeyspaceCreateOptions::default()
                 .max_memtable_size(TABLE_BUFFER_BYTES)
@@ -146,7 +146,9 @@ impl Generation {
         let is_noted = notes.contains_key(checkpoint::LAST_RECORD).map_err(failed)?;
         let journaled = Table::ALL.into_iter().filter(|table| !is_noted || *table != Table::Key);
         let journaled = journaled.map(|table| &tables[table as usize]).chain([&notes]);
-        let has_lost_batches = reach.as_ref().is_some_and(|reach| has_lost(reach, journaled));
+        let has_lost_batches = journal_end
+            .as_ref()
+            .is_some_and(|journal_end| journals_lost_batches(journal_end, journaled));
         Ok(Self {
             tables,
             notes,
@@ -157,7 +159,7 @@ impl Generation {
             database,
             is_over,
             damage: OnceLock::new(),
-            reach,
+            journal_end,
             has_lost_batches,
             folder,
         })
@@ -174,7 +176,8 @@ impl Generation {
             Ok::<_, StorageFault>(row.map(|row| row.key.seqno))
         };
         let Some(checksum) = written(checksum::NAME)? else {
-            let is_certain = self.reach.as_ref().is_some_and(|reach| reach.last.is_some());
+            let is_certain =
+                self.journal_end.as_ref().is_some_and(|journal_end| journal_end.last.is_some());
             let fault = || self.place(StorageFault::damage("data that was synced is missing"));
             return if self.has_lost_batches && is_certain { Err(fault()) } else { Ok(()) };
         };
@@ -226,7 +229,10 @@ impl Generation {
 
     /// Adds the store's path and the end of its journals to a fault.
     pub(super) fn place(&self, fault: StorageFault) -> StorageFault {
-        let journal = self.reach.as_ref().map(|reach| format!("; its journal {}", reach.place));
+        let journal = self
+            .journal_end
+            .as_ref()
+            .map(|journal_end| format!("; its journal {}", journal_end.place));
         let path = self.path().display();
         let journal = journal.unwrap_or_default();
         StorageFault { what: format!("{} (the store in {path}{journal})", fault.what), ..fault }
@@ -348,16 +354,19 @@ impl Generation {
 
 /// Whether these tables have rows of newer batches than the journals. Then the journals lost
 /// batches, since rows are written to tables only after the journal is synced.
-fn has_lost<'a>(reach: &Reach, tables: impl Iterator<Item = &'a Keyspace>) -> bool {
+fn journals_lost_batches<'a>(
+    journal_end: &JournalEnd,
+    tables: impl Iterator<Item = &'a Keyspace>,
+) -> bool {
     let newest = tables.filter_map(|it| it.tree.get_highest_persisted_seqno()).max();
-    match reach.last {
+    match journal_end.last {
         Some(last) => newest > Some(last),
-        None => reach.is_torn && newest.is_some(),
+        None => journal_end.is_torn && newest.is_some(),
     }
 }
 
 /// Verifies the files of a closed database, and repairs what a crash left.
-fn check(path: &Path) -> Result<Reach, StorageFault> {
+fn check(path: &Path) -> Result<JournalEnd, StorageFault> {
     let is_synced = std::fs::remove_file(path.join(SYNCED)).is_ok();
     // The process may have crashed before it synced the names of new files, and fjall removes the
     // files that they replaced. The note must be gone before anything is written.

@@ -44,7 +44,7 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// The end of the journals.
 #[derive(Debug)]
-pub(super) struct Reach {
+pub(super) struct JournalEnd {
     /// A text that names the newest journal and its end.
     pub(super) place: String,
     /// The number of the last batch, if there is any.
@@ -55,7 +55,7 @@ pub(super) struct Reach {
 
 /// Verifies all journals of a database. Removes everything after the last complete batch of the
 /// newest one. `is_synced`: the whole newest journal is known to be on the disk.
-pub(super) fn check(database: &Path, is_synced: bool) -> Result<Reach, StorageFault> {
+pub(super) fn check(database: &Path, is_synced: bool) -> Result<JournalEnd, StorageFault> {
     let journals = list(database).map_err(|e| fault("cannot list", database, &e))?;
     let mut last = None;
     let Some((newest, older)) = journals.split_last() else {
@@ -66,22 +66,22 @@ pub(super) fn check(database: &Path, is_synced: bool) -> Result<Reach, StorageFa
             let file = File::open(path)?;
             let mut journal = Journal::new(&file, last)?;
             let stop = journal.read()?;
-            Ok((journal.whole, journal.last, journal.explain_rest(stop)?))
+            Ok((journal.valid_bytes, journal.last, journal.explain_rest(stop)?))
         };
-        let (whole, number, rest) = work().map_err(|e| fault("cannot read", path, &e))?;
+        let (valid_bytes, number, rest) = work().map_err(|e| fault("cannot read", path, &e))?;
         if let Some(why) = rest {
-            return Err(damaged(path, whole, &why));
+            return Err(damaged(path, valid_bytes, &why));
         }
         last = number;
     }
-    let (whole, last, stop) =
-        cut(newest, last, is_synced).map_err(|e| fault("cannot mend", newest, &e))?;
-    if let Stop::Unknown(tag) = stop {
+    let NewestJournal { valid_bytes, last, stop } =
+        repair_newest(newest, last, is_synced).map_err(|e| fault("cannot mend", newest, &e))?;
+    if let StopReason::Unknown(tag) = stop {
         let why = format!("this release does not know the record kind {tag}; use a newer one");
-        return Err(damaged(newest, whole, &why));
+        return Err(damaged(newest, valid_bytes, &why));
     }
-    let place = format!("{} ends at offset {whole}", newest.display());
-    Ok(Reach { place, last, is_torn: stop != Stop::End })
+    let place = format!("{} ends at offset {valid_bytes}", newest.display());
+    Ok(JournalEnd { place, last, is_torn: stop != StopReason::End })
 }
 
 fn damaged(path: &Path, offset: u64, why: &str) -> StorageFault {
@@ -89,44 +89,54 @@ fn damaged(path: &Path, offset: u64, why: &str) -> StorageFault {
     StorageFault::damage(format!("journal {path} is damaged at offset {offset}: {why}"))
 }
 
+/// What was found in the newest journal.
+struct NewestJournal {
+    /// Offset of the end of the last complete batch.
+    valid_bytes: u64,
+    /// Number of that batch.
+    last: Option<u64>,
+    stop: StopReason,
+}
+
 /// Reads the newest journal, removes an incomplete end, and writes the rest again if it may not be
 /// on the disk. Changes nothing if it finds an unknown kind of record.
-fn cut(path: &Path, last: Option<u64>, is_synced: bool) -> io::Result<(u64, Option<u64>, Stop)> {
+fn repair_newest(path: &Path, last: Option<u64>, is_synced: bool) -> io::Result<NewestJournal> {
     let file = File::options().read(true).write(true).open(path)?;
     let mut journal = Journal::new(&file, last)?;
     let stop = journal.read()?;
-    let whole = journal.whole;
+    let valid_bytes = journal.valid_bytes;
     let last = journal.last;
-    if matches!(stop, Stop::Unknown(_)) {
-        return Ok((whole, last, stop));
+    // A newer release may have written it. Cutting it off as torn could destroy synced batches.
+    if matches!(stop, StopReason::Unknown(_)) {
+        return Ok(NewestJournal { valid_bytes, last, stop });
     }
-    let is_torn = stop != Stop::End;
+    let is_torn = stop != StopReason::End;
     if is_torn {
         tracing::warn!(
             path = %path.display(),
-            offset = whole,
+            offset = valid_bytes,
             "a crash interrupted the last write to the store's journal: removed the incomplete \
              end, which is applied again from the log"
         );
-        file.set_len(whole)?;
+        file.set_len(valid_bytes)?;
     }
     if !is_synced {
-        write_again(&file, whole)?;
+        write_again(&file, valid_bytes)?;
     }
     if !is_synced || is_torn {
         file.sync_all()?;
     }
-    Ok((whole, last, stop))
+    Ok(NewestJournal { valid_bytes, last, stop })
 }
 
 fn write_again(file: &File, until: u64) -> io::Result<()> {
     let mut at = 0;
-    let mut piece = Vec::new();
+    let mut buffer = Vec::new();
     while at < until {
-        piece.resize((until - at).min(PIECE_BYTES as u64) as usize, 0);
-        file.read_exact_at(&mut piece, at)?;
-        file.write_all_at(&piece, at)?;
-        at += piece.len() as u64;
+        buffer.resize((until - at).min(PIECE_BYTES as u64) as usize, 0);
+        file.read_exact_at(&mut buffer, at)?;
+        file.write_all_at(&buffer, at)?;
+        at += buffer.len() as u64;
     }
     Ok(())
 }
@@ -146,7 +156,7 @@ fn list(database: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// The reason why reading a journal ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stop {
+enum StopReason {
     /// The file ends, or only its preallocated zeros follow.
     End,
     /// Zeros follow, and then other data.
@@ -162,12 +172,12 @@ struct Journal<'a> {
     file: &'a File,
     size: u64,
     /// A buffer of bytes read from the file. Those from `at` on are not yet parsed.
-    piece: Vec<u8>,
+    buffer: Vec<u8>,
     at: usize,
     /// Offset up to which the file was read.
     read: u64,
     /// Offset of the end of the last complete batch.
-    whole: u64,
+    valid_bytes: u64,
     /// Number of the last complete batch.
     last: Option<u64>,
 }
@@ -175,12 +185,12 @@ struct Journal<'a> {
 impl<'a> Journal<'a> {
     fn new(file: &'a File, last: Option<u64>) -> io::Result<Self> {
         let size = file.metadata()?.len();
-        Ok(Self { file, size, piece: Vec::new(), at: 0, read: 0, whole: 0, last })
+        Ok(Self { file, size, buffer: Vec::new(), at: 0, read: 0, valid_bytes: 0, last })
     }
 
     /// Returns the offset of the next byte.
     fn offset(&self) -> u64 {
-        self.read - (self.piece.len() - self.at) as u64
+        self.read - (self.buffer.len() - self.at) as u64
     }
 
     /// Takes the next bytes; `None` if the file has fewer.
@@ -189,53 +199,53 @@ impl<'a> Journal<'a> {
             return Ok(None);
         }
         self.at += bytes;
-        Ok(Some(&self.piece[self.at - bytes..self.at]))
+        Ok(Some(&self.buffer[self.at - bytes..self.at]))
     }
 
     /// Reads until so many bytes are in the buffer. Returns false if the file has fewer.
     fn fill(&mut self, bytes: usize) -> io::Result<bool> {
-        if self.piece.len() - self.at >= bytes {
+        if self.buffer.len() - self.at >= bytes {
             return Ok(true);
         }
         if self.size - self.offset() < bytes as u64 {
             return Ok(false);
         }
-        self.piece.drain(..self.at);
+        self.buffer.drain(..self.at);
         self.at = 0;
-        let known = self.piece.len();
+        let known = self.buffer.len();
         let more = (self.size - self.read).min(bytes.max(PIECE_BYTES) as u64) as usize;
-        self.piece.resize(known + more, 0);
-        self.file.read_exact_at(&mut self.piece[known..], self.read)?;
+        self.buffer.resize(known + more, 0);
+        self.file.read_exact_at(&mut self.buffer[known..], self.read)?;
         self.read += more as u64;
         Ok(true)
     }
 
     /// Reads all complete batches.
-    fn read(&mut self) -> io::Result<Stop> {
+    fn read(&mut self) -> io::Result<StopReason> {
         loop {
             if !self.fill(1)? {
-                return Ok(Stop::End);
+                return Ok(StopReason::End);
             }
-            match self.piece[self.at] {
+            match self.buffer[self.at] {
                 0 => return self.read_zeros(),
                 START => {}
-                ITEM | END | CLEAR => return Ok(Stop::Torn("a batch lacks its beginning")),
-                tag => return Ok(Stop::Unknown(tag)),
+                ITEM | END | CLEAR => return Ok(StopReason::Torn("a batch lacks its beginning")),
+                tag => return Ok(StopReason::Unknown(tag)),
             }
             if let Err(why) = self.take_batch()? {
-                return Ok(Stop::Torn(why));
+                return Ok(StopReason::Torn(why));
             }
-            self.whole = self.offset();
+            self.valid_bytes = self.offset();
         }
     }
 
     /// Checks whether only zeros follow. After a crash, the beginning of a write may be missing,
-    /// but its later part may be there. No such gap is longer than a piece.
-    fn read_zeros(&mut self) -> io::Result<Stop> {
+    /// but its later part may be there. No such gap is longer than `PIECE_BYTES`.
+    fn read_zeros(&mut self) -> io::Result<StopReason> {
         let rest = (self.size - self.offset()).min(PIECE_BYTES as u64);
         self.fill(rest as usize)?;
-        let is_zero = self.piece[self.at..].iter().all(|byte| *byte == 0);
-        Ok(if is_zero { Stop::End } else { Stop::Hole })
+        let is_zero = self.buffer[self.at..].iter().all(|byte| *byte == 0);
+        Ok(if is_zero { StopReason::End } else { StopReason::Hole })
     }
 
     fn take_batch(&mut self) -> io::Result<Result<(), &'static str>> {
@@ -271,7 +281,7 @@ impl<'a> Journal<'a> {
         if !self.fill(1)? {
             return Ok(false);
         }
-        let head_bytes = match self.piece[self.at] {
+        let head_bytes = match self.buffer[self.at] {
             ITEM => 21,
             CLEAR => 9,
             _ => return Ok(false),
@@ -288,17 +298,19 @@ impl<'a> Journal<'a> {
     }
 
     /// Explains what is wrong with an older journal, in which only zeros may follow the last batch.
-    fn explain_rest(&mut self, stop: Stop) -> io::Result<Option<String>> {
+    fn explain_rest(&mut self, stop: StopReason) -> io::Result<Option<String>> {
         match stop {
-            Stop::Torn(why) => return Ok(Some(why.to_owned())),
-            Stop::Unknown(tag) => return Ok(Some(format!("a record has the unknown kind {tag}"))),
-            Stop::Hole | Stop::End => {}
+            StopReason::Torn(why) => return Ok(Some(why.to_owned())),
+            StopReason::Unknown(tag) => {
+                return Ok(Some(format!("a record has the unknown kind {tag}")));
+            }
+            StopReason::Hole | StopReason::End => {}
         }
         while self.fill(1)? {
-            if self.piece[self.at..].iter().any(|byte| *byte != 0) {
+            if self.buffer[self.at..].iter().any(|byte| *byte != 0) {
                 return Ok(Some("zeros precede other data".to_owned()));
             }
-            self.at = self.piece.len();
+            self.at = self.buffer.len();
         }
         Ok(None)
     }

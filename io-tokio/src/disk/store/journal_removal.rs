@@ -14,7 +14,7 @@ use super::{Generation, store_fault};
 /// The row that is written again as it is, to give a table a new file. Hardly any table has it.
 const KEY: &[u8] = &[0];
 
-/// Looks after the journals of a generation.
+/// The progress of removing a generation's full journals.
 #[derive(Default)]
 pub(super) struct JournalRemoval {
     /// Whether all write buffers were flushed since there is a full journal.

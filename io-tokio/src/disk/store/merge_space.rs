@@ -14,7 +14,7 @@ use fjall::compaction::filter::{
 use quorate_core::disk_budget::Work;
 use tracing::warn;
 
-use crate::disk::budget::Claim;
+use crate::disk::budget::SpaceClaim;
 
 /// Interval at which a waiting merge asks again.
 const ASK_INTERVAL: Duration = Duration::from_millis(250);
@@ -32,13 +32,13 @@ impl Factory for MergeSpace {
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        let claim = Claim::begin(Work::StoreMerge, &self.folder, 0).ok();
+        let claim = SpaceClaim::begin(Work::StoreMerge, &self.folder, 0).ok();
         Box::new(Merge { claim, is_over: Arc::clone(&self.is_over) })
     }
 }
 
 struct Merge {
-    claim: Option<Claim>,
+    claim: Option<SpaceClaim>,
     is_over: Arc<AtomicBool>,
 }
 

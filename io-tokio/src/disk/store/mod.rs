@@ -16,7 +16,8 @@
 //! snapshots of the old one. The old folder is removed with the last of them, or at the next start.
 //! The newest generation is the valid one.
 //!
-//! `size.rs` explains the sizes.
+//! A *record* is a row of the table `Key`: one revision of one key. The *epoch* counts the
+//! snapshots installed since the start. `size.rs` explains the sizes.
 //!
 //! Invariants:
 //! - Batches of an epoch before the last installation are dropped.
@@ -71,7 +72,7 @@ use checkpoint::Checkpoints;
 use defragment::Defragmentation;
 use generation::blame_unreadable;
 use journal_removal::JournalRemoval;
-use pending::Pending;
+use pending::PendingRows;
 use snapshot::StoreSnapshot;
 
 /// A store that is open for writing.
@@ -82,7 +83,7 @@ pub struct Store {
     checkpoints: Checkpoints,
     journals: JournalRemoval,
     /// The rows written since the last checkpoint.
-    pending: Pending,
+    pending: PendingRows,
     size: StoredSize,
     /// Whether new records go to segments (`format.rs`).
     uses_segments: bool,
@@ -92,6 +93,7 @@ pub struct Store {
     incoming: Arc<Incoming>,
     /// Whether nothing was written since the last sync.
     is_synced: bool,
+    /// The first failure of a write or a sync. All later ones return it.
     broken: Option<StorageFault>,
     /// Folders whose disks are checked for free space: the store's and the log's.
     disks: Vec<PathBuf>,
@@ -105,7 +107,7 @@ impl Store {
         // The process may have crashed after it renamed a generation, but before it synced the
         // name.
         sync_folder(folder)?;
-        let number = tidy(folder)?;
+        let number = remove_old_generations(folder)?;
         let path = folder.join(name(number));
         if !path.is_dir() {
             format::begin_segments(folder)?;
@@ -124,23 +126,20 @@ impl Store {
         let uses_segments = uses_segments(folder);
         let folder = folder.to_path_buf();
         let disks = vec![folder.clone()];
-        let epoch = 0;
-        let is_synced = false;
-        let broken = None;
         Ok(Self {
             folder,
             number,
             generation,
             checkpoints,
             journals: JournalRemoval::default(),
-            pending: Pending::default(),
+            pending: PendingRows::default(),
             size,
             uses_segments,
             memory_limit: None,
-            epoch,
+            epoch: 0,
             incoming,
-            is_synced,
-            broken,
+            is_synced: false,
+            broken: None,
             disks,
         })
     }
@@ -148,7 +147,7 @@ impl Store {
     /// Creates a store of these rows in `folder`, which must not have one. The operation is atomic.
     pub fn create(folder: &Path, rows: Arc<dyn StateRead>) -> Result<(), StorageFault> {
         create_folder(folder)?;
-        let number = tidy(folder)?;
+        let number = remove_old_generations(folder)?;
         let path = folder.join(name(number));
         if path.exists() {
             return Err(StorageFault::new(format!("{} already holds a store", folder.display())));
@@ -162,7 +161,7 @@ impl Store {
     /// Replaces a damaged store by one of these rows. Returns the path to which the damaged one was
     /// moved. The operation is atomic, even if the process crashes.
     pub fn renew(folder: &Path, writes: Vec<Write>) -> Result<PathBuf, StorageFault> {
-        let number = tidy(folder)?;
+        let number = remove_old_generations(folder)?;
         let damaged = folder.join(name(number));
         let draft = folder.join("renewed.incoming");
         let generation = Generation::open(&draft)?;
@@ -176,15 +175,18 @@ impl Store {
         generation.sync()?;
         drop(generation);
         sync_tree(&draft)?;
+        // The new generation is in place before the damaged one moves, so that no crash leaves the
+        // folder without a store.
         rename(&draft, &folder.join(name(number + 1)), folder)?;
         placeholder::set_aside(&damaged, folder)
     }
 
     /// Reads the rows of one table from a store whose other tables may be damaged.
     pub fn rescue(folder: &Path, table: Table) -> Result<Vec<Write>, StorageFault> {
-        let generation = Arc::new(open_guarded(&folder.join(name(tidy(folder)?)))?);
+        let generation =
+            Arc::new(open_guarded(&folder.join(name(remove_old_generations(folder)?)))?);
         let mut rows = Vec::new();
-        StoreSnapshot::take(&generation, Pending::default()).scan(
+        StoreSnapshot::take(&generation, PendingRows::default()).scan(
             table,
             &[],
             &[],
@@ -227,7 +229,7 @@ impl Store {
         self.generation.is_empty()
     }
 
-    fn guard<T>(
+    fn unless_broken<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, StorageFault>,
     ) -> Result<T, StorageFault> {
@@ -253,7 +255,7 @@ impl Store {
 
     fn defragment_as(&mut self, work: Work) -> Defragment {
         let sealed =
-            self.sync().and_then(|()| self.guard(|it| it.checkpoints.seal(&it.generation)));
+            self.sync().and_then(|()| self.unless_broken(|it| it.checkpoints.seal(&it.generation)));
         let sealed_until = match sealed {
             Ok(last) => last,
             Err(fault) => return Box::new(move |_| Err(fault)),
@@ -269,10 +271,12 @@ impl Store {
     fn swap_in(&mut self, metadata: &SnapshotMetadata) -> Result<(), StorageFault> {
         let staged = self.incoming.take(metadata)?;
         let path = self.folder.join(name(self.number + 1));
+        // This rename is the commit point: a start opens the generation with the highest number.
+        // The old one is retired only after it.
         rename(&staged, &path, &self.folder)?;
         let generation = Arc::new(Generation::open(&path)?);
         self.checkpoints = Checkpoints::begin(&generation)?;
-        self.pending = Pending::default();
+        self.pending = PendingRows::default();
         self.size = StoredSize::load(&generation)?;
         std::mem::replace(&mut self.generation, generation).retire();
         self.number += 1;
@@ -286,8 +290,8 @@ impl Drop for Store {
     fn drop(&mut self) {
         self.generation.end();
         // A defragmentation that is running may not have synced its last step yet.
-        let is_quiet = self.generation.defragmenting.try_lock().is_ok();
-        if self.is_synced && is_quiet && self.broken.is_none() {
+        let is_not_defragmenting = self.generation.defragmenting.try_lock().is_ok();
+        if self.is_synced && is_not_defragmenting && self.broken.is_none() {
             self.generation.note_synced();
         }
     }
@@ -295,10 +299,12 @@ impl Drop for Store {
 
 impl StateWrite for Store {
     fn write(&mut self, batch: Batch) -> Result<bool, StorageFault> {
+        // The state machine made this batch before it learned of the newest snapshot. Writing it
+        // would put old rows over the snapshot's.
         if batch.epoch < self.epoch {
             return Ok(false);
         }
-        self.guard(|store| {
+        self.unless_broken(|store| {
             for write in &batch.writes {
                 store.generation.check_key(&write.key)?;
             }
@@ -310,12 +316,12 @@ impl StateWrite for Store {
     }
 
     fn sync(&mut self) -> Result<(), StorageFault> {
-        self.guard(|store| {
+        self.unless_broken(|store| {
             if !store.pending.is_empty() {
                 let Self { generation, pending, size, uses_segments, .. } = store;
                 store.checkpoints.write(generation, pending, size, *uses_segments)?;
                 store.checkpoints.remove_unlisted();
-                store.pending = Pending::default();
+                store.pending = PendingRows::default();
                 store.generation.record_cache.fit(store.memory());
             }
             store.journals.advance(&store.generation)?;
@@ -343,7 +349,7 @@ impl StateWrite for Store {
         if is_kept_when_replaced(self.snapshot().as_ref()) && self.sync().is_ok() {
             kept::keep(self.generation.path())?;
         }
-        self.guard(|store| store.swap_in(metadata))?;
+        self.unless_broken(|store| store.swap_in(metadata))?;
         Ok(self.snapshot())
     }
 
@@ -356,10 +362,10 @@ impl StateWrite for Store {
     }
 
     fn release(&mut self) -> Result<(), StorageFault> {
-        // It writes the size, which counts the pending rows.
+        // The size that is written below includes the pending rows, so they must be written first.
         self.sync()?;
         self.is_synced = false;
-        self.guard(|store| {
+        self.unless_broken(|store| {
             let mut change = Change::of(&store.generation);
             change.note_size(&store.size);
             change.commit()?;
@@ -406,15 +412,15 @@ fn name(number: u64) -> String {
 }
 
 /// Removes all but the newest generation. Returns its number, or 1 if there is none.
-fn tidy(folder: &Path) -> Result<u64, StorageFault> {
+fn remove_old_generations(folder: &Path) -> Result<u64, StorageFault> {
     let mut numbers = Vec::new();
-    let mut deferred = Vec::new();
+    let mut to_remove = Vec::new();
     for entry in std::fs::read_dir(folder).map_err(|e| fault("cannot list", folder, &e))? {
         let path = entry.map_err(|e| fault("cannot list", folder, &e))?.path();
         let file = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         match u64::from_str_radix(file, 16) {
             Ok(number) if file.len() == 16 => numbers.push(number),
-            _ if file.ends_with(".incoming") && file != format::NAME => deferred.push(path),
+            _ if file.ends_with(".incoming") && file != format::NAME => to_remove.push(path),
             _ => {}
         }
     }
@@ -425,10 +431,10 @@ fn tidy(folder: &Path) -> Result<u64, StorageFault> {
             // A crash has interrupted `renew`.
             placeholder::set_aside(&older, folder)?;
         } else {
-            deferred.push(older);
+            to_remove.push(older);
         }
     }
-    for path in deferred {
+    for path in to_remove {
         kept::dispose(&path).map_err(|e| fault("cannot remove", &path, &e))?;
     }
     Ok(newest)

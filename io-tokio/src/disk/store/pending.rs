@@ -2,8 +2,8 @@
 //!
 //! Nearly all rows are new records, whose keys ascend. So they are appended to a list that all
 //! snapshots share. The few rows of the table `meta` have a list too, and only the other rows are
-//! entered into maps. A checkpoint writes all rows to the disk, and a new `Pending` takes the place
-//! of this one.
+//! entered into maps. A checkpoint writes all rows to the disk, and a new `PendingRows` takes the
+//! place of this one.
 //!
 //! Invariants
 //! - If a key is in a list and among the other rows, the other row is newer.
@@ -21,7 +21,7 @@ const ROW_BYTES: usize = 100;
 
 /// The written rows. A clone is a snapshot: it does not see later writes.
 #[derive(Clone, Default)]
-pub(super) struct Pending {
+pub(super) struct PendingRows {
     /// Ascending rows of the table `key`. Readers need no lock, so they never wait for the writer.
     records: Arc<boxcar::Vec<(Bytes, Bytes)>>,
     /// How many of those this snapshot sees.
@@ -33,7 +33,7 @@ pub(super) struct Pending {
     bytes: u64,
 }
 
-impl Pending {
+impl PendingRows {
     /// Adds a batch. If it writes a row several times, the last write counts.
     pub(super) fn add(&mut self, writes: Vec<Write>) {
         assert_eq!(self.record_count, self.records.count(), "an old snapshot is written");
@@ -58,8 +58,8 @@ impl Pending {
     fn set_meta(&mut self, key: Bytes, value: Bytes) {
         let rows = Arc::make_mut(&mut self.meta);
         match rows.binary_search_by(|(listed, _)| listed.cmp(&key)) {
-            Ok(place) => rows[place].1 = value,
-            Err(place) => rows.insert(place, (key, value)),
+            Ok(position) => rows[position].1 = value,
+            Err(position) => rows.insert(position, (key, value)),
         }
     }
 
@@ -103,6 +103,7 @@ impl Pending {
             if let Some((key, value)) = listed.next_if(|(key, _)| other.is_none_or(|it| key < it)) {
                 return Some((key, Some(value)));
             }
+            // If both have the key, the row in the map is the newer one, and hides the listed one.
             listed.next_if(|(replaced, _)| Some(replaced) == other);
             others.next().map(|(key, value)| (key, value.as_ref()))
         });
@@ -115,12 +116,13 @@ impl Pending {
             Table::Meta => self.meta.len(),
             _ => 0,
         };
-        let row = move |place: usize| match table {
-            Table::Key => &self.records[place],
-            _ => &self.meta[place],
+        let row = move |position: usize| match table {
+            Table::Key => &self.records[position],
+            _ => &self.meta[position],
         };
-        let is_before = |place: usize| row(place).0 < from;
-        // Most reads are of records that are older than all of these.
+        let is_before = |position: usize| row(position).0 < from;
+        // A binary search by hand, because the shared list is no slice. The first row is tried
+        // first: most reads are of records that are older than all of these.
         let mut unknown = if count > 0 && is_before(0) { 1..count } else { 0..0 };
         while !unknown.is_empty() {
             let middle = unknown.start.midpoint(unknown.end);
@@ -139,7 +141,7 @@ mod tests {
         Write { table, key: key.into(), value: value.map(Bytes::from) }
     }
 
-    fn show(pending: &Pending, table: Table, from: &str, until: &str) -> String {
+    fn show(pending: &PendingRows, table: Table, from: &str, until: &str) -> String {
         let rows = pending.scan(table, from.as_bytes(), until.as_bytes());
         let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).unwrap();
         let row = |(key, value): (&Bytes, Option<&Bytes>)| {
@@ -150,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_shows_the_newest_versions_before_it() {
-        let mut pending = Pending::default();
+        let mut pending = PendingRows::default();
         let empty = pending.clone();
         pending.add(vec![
             write(Table::Key, "b", Some("1")),
@@ -187,7 +189,7 @@ mod tests {
         let values = ["0", "1", "2", "3"];
         // Each of four writes has a key, may be a removal, and may end its batch.
         for choices in 0..12_usize.pow(4) {
-            let mut pending = Pending::default();
+            let mut pending = PendingRows::default();
             let mut batch = Vec::new();
             let mut model = std::collections::BTreeMap::new();
             for (step, value) in (0..).zip(values) {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::error::StorageFault;
 
-use super::{Store, name, rename, tidy};
+use super::{Store, name, remove_old_generations, rename};
 use crate::disk::fault;
 
 /// An empty file in the placeholder's folder.
@@ -45,7 +45,7 @@ impl Store {
         if !folder.is_dir() {
             return Ok(());
         }
-        let newest = tidy(folder)?;
+        let newest = remove_old_generations(folder)?;
         let damaged = folder.join(DAMAGED);
         if !is_marked(&folder.join(name(newest)))? || !damaged.is_dir() {
             return Ok(());

@@ -28,25 +28,25 @@ type Key = [u8; KEY_BYTES];
 
 /// Caches records, and values computed from them.
 pub(super) struct RecordCache {
-    records: Cached<Key>,
-    together: Cached<RecordsKey>,
+    records: WeightedCache<Key>,
+    together: WeightedCache<RecordsKey>,
     /// By the numbers of their files, and their own.
-    blocks: Cached<(u64, usize)>,
+    blocks: WeightedCache<(u64, usize)>,
 }
 
 /// Clients cannot choose the keys, which are revisions, so a fast hasher is safe.
-type Cached<K> = Cache<K, Bytes, Weight, FxBuildHasher>;
+type WeightedCache<K> = Cache<K, Bytes, RecordWeigher, FxBuildHasher>;
 
 /// Creates a cache for entries of about that size.
-fn cached<K: Eq + Hash>(bytes: u64, entry_bytes: u64) -> Cached<K> {
+fn cached<K: Eq + Hash>(bytes: u64, entry_bytes: u64) -> WeightedCache<K> {
     let entries = (bytes / entry_bytes) as usize;
-    Cache::with(entries, bytes, Weight, FxBuildHasher, DefaultLifecycle::default())
+    Cache::with(entries, bytes, RecordWeigher, FxBuildHasher, DefaultLifecycle::default())
 }
 
 #[derive(Clone)]
-struct Weight;
+struct RecordWeigher;
 
-impl<K> Weighter<K, Bytes> for Weight {
+impl<K> Weighter<K, Bytes> for RecordWeigher {
     fn weight(&self, _: &K, bytes: &Bytes) -> u64 {
         (bytes.len() + OVERHEAD_BYTES) as u64
     }
@@ -64,7 +64,7 @@ impl RecordCache {
         Self {
             records: Cache::with_options(
                 options,
-                Weight,
+                RecordWeigher,
                 FxBuildHasher,
                 DefaultLifecycle::default(),
             ),

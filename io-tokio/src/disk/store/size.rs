@@ -17,7 +17,7 @@ use quorate_core::error::StorageFault;
 use quorate_core::storage::{Table, Write};
 
 use super::Generation;
-use super::pending::Pending;
+use super::pending::PendingRows;
 
 /// Size of a row in addition to its key and value.
 const ROW_BYTES: u64 = 24;
@@ -79,7 +79,7 @@ impl StoredSize {
     pub(super) fn count(
         &mut self,
         generation: &Generation,
-        pending: &Pending,
+        pending: &PendingRows,
         writes: &[Write],
     ) -> Result<(), StorageFault> {
         // Sorted by key, so that neighbouring rows are read together.

@@ -10,20 +10,22 @@ use quorate_core::storage::{IsUpcoming, RecordsKey, StateRead, Table};
 
 use super::Generation;
 use super::generation::KEY_BYTES_MAX;
-use super::pending::Pending;
+use super::pending::PendingRows;
 use super::segments::Segments;
-use crate::overlay::{Visit, scan_changed};
+use crate::overlay::{RowVisitor, scan_changed};
 
 /// The content of the store at one moment. Its generation's folder stays while it exists.
 pub(super) struct StoreSnapshot {
     snapshot: Snapshot,
     segments: Segments,
     generation: Arc<Generation>,
-    pending: Pending,
+    pending: PendingRows,
 }
 
 impl StoreSnapshot {
-    pub(super) fn take(generation: &Arc<Generation>, pending: Pending) -> Self {
+    pub(super) fn take(generation: &Arc<Generation>, pending: PendingRows) -> Self {
+        // The lock on the list is held while fjall's snapshot is taken, so that no change is
+        // committed between the two.
         let present = generation.segments();
         let snapshot = generation.database.snapshot();
         let segments = present.clone();
@@ -38,7 +40,7 @@ impl StoreSnapshot {
         until: &[u8],
         failure: &'a mut Result<(), StorageFault>,
     ) -> impl Iterator<Item = (Bytes, Bytes)> + use<'a> {
-        let range = (first(from), last(until));
+        let range = (lower_bound(from), upper_bound(until));
         let rows = self.snapshot.range::<&[u8], _>(self.generation.table(table), range);
         rows.map_while(move |row| {
             let row = row.into_inner().map_err(|e| *failure = Err(self.generation.read_fault(&e)));
@@ -51,7 +53,7 @@ impl StoreSnapshot {
         table: Table,
         from: &[u8],
         until: &[u8],
-        visit: Visit<'_>,
+        visit: RowVisitor<'_>,
     ) -> Result<(), StorageFault> {
         let mut failure = Ok(());
         if table != Table::Key {
@@ -60,10 +62,10 @@ impl StoreSnapshot {
             drop(rows);
             return failure;
         }
-        let in_segments = |visit: Visit<'_>| {
+        let in_segments = |visit: RowVisitor<'_>| {
             self.segments.scan(from, until, visit).map_err(|it| self.generation.note_damage(it))
         };
-        // Before that key, fjall has only the marks of moved records, which take long to skip.
+        // Before that key, fjall has only the tombstones of moved records, which take long to skip.
         let loose_from = self.segments.loose_from.as_deref().map(|first| first.max(from));
         let Some(loose_from) = loose_from.filter(|first| until.is_empty() || *first < until) else {
             return in_segments(visit);
@@ -167,7 +169,7 @@ impl StateRead for StoreSnapshot {
 
 /// Returns the lower bound for keys from `from` on. fjall panics on keys that are too long. Such a
 /// bound is cut to the maximum length: stored keys are not longer, so it selects the same ones.
-fn first(from: &[u8]) -> Bound<&[u8]> {
+fn lower_bound(from: &[u8]) -> Bound<&[u8]> {
     match from.get(..KEY_BYTES_MAX) {
         Some(start) if from.len() > KEY_BYTES_MAX => Bound::Excluded(start),
         _ => Bound::Included(from),
@@ -175,7 +177,7 @@ fn first(from: &[u8]) -> Bound<&[u8]> {
 }
 
 /// Returns the upper bound for keys before `until`, cut likewise.
-fn last(until: &[u8]) -> Bound<&[u8]> {
+fn upper_bound(until: &[u8]) -> Bound<&[u8]> {
     match until.get(..KEY_BYTES_MAX) {
         Some(start) if until.len() > KEY_BYTES_MAX => Bound::Included(start),
         _ if until.is_empty() => Bound::Unbounded,

@@ -27,7 +27,7 @@ const PIECE_BYTES: usize = 1 << 20;
 pub(super) fn check_versions(database: &Path) -> Result<(), StorageFault> {
     for tree in trees(database).map_err(|e| fault("cannot list", database, &e))? {
         let version = version_of(&tree).map_err(|e| fault("cannot read", &tree, &e))?;
-        if let Err(Damage { path, why }) = version {
+        if let Err(DamagedFile { path, why }) = version {
             return Err(StorageFault::damage(format!("{} is damaged: {why}", path.display())));
         }
     }
@@ -47,7 +47,7 @@ pub(super) fn find_damaged(database: &Path) -> Option<PathBuf> {
 }
 
 /// A damaged file, and the reason.
-struct Damage {
+struct DamagedFile {
     path: PathBuf,
     why: String,
 }
@@ -65,9 +65,10 @@ fn trees(database: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Returns the current version file of a tree, after verifying it. Fails on errors of the system.
-fn version_of(tree: &Path) -> io::Result<Result<PathBuf, Damage>> {
+fn version_of(tree: &Path) -> io::Result<Result<PathBuf, DamagedFile>> {
     let current = tree.join("current");
-    let damage = |path: &Path, why: &str| Ok(Err(Damage { path: path.into(), why: why.into() }));
+    let damage =
+        |path: &Path, why: &str| Ok(Err(DamagedFile { path: path.into(), why: why.into() }));
     let bytes = match std::fs::read(&current) {
         Ok(bytes) => bytes,
         // A crash happened after the tree was created, but before its first version was written.

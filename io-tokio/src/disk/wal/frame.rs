@@ -182,8 +182,8 @@ pub(super) fn is_torn(body: &[u8], lengths: Lengths, at: u64) -> bool {
     let mut sectors = tail.chunks(SECTOR_BYTES as usize);
     // Without the whole prefix there is no second length to compare.
     let lacks_prefix = is_zero(head)
-        || head.len() < PREFIX_BYTES_MAX && sectors.clone().next().is_some_and(is_zero);
-    lacks_prefix || agrees(body, lengths) && sectors.any(is_zero)
+        || (head.len() < PREFIX_BYTES_MAX && sectors.clone().next().is_some_and(is_zero));
+    lacks_prefix || (agrees(body, lengths) && sectors.any(is_zero))
 }
 
 /// Whether the beginning of a record is consistent with its frame's length; true if it is too short

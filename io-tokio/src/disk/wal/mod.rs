@@ -30,10 +30,10 @@
 //!
 //! See etcd v3.7.1 `server/storage/wal/`
 
-mod fold;
 mod frame;
 mod name;
 mod read;
+mod rebuild;
 mod scan;
 mod synced;
 #[cfg(test)]

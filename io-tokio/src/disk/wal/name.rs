@@ -7,7 +7,7 @@ use std::path::Path;
 use quorate_core::error::StorageFault;
 use quorate_core::ids::LogIndex;
 
-use super::synced::Synced;
+use super::synced::SyncedPosition;
 use crate::disk::{fault, remove_if_present};
 
 /// Follows the name of a segment until it is complete.
@@ -15,12 +15,12 @@ pub(super) const DRAFT_SUFFIX: &str = ".tmp";
 
 /// A segment's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Name {
+pub(super) struct SegmentName {
     pub(super) sequence: u64,
     pub(super) first: LogIndex,
 }
 
-impl Name {
+impl SegmentName {
     /// Parses a file name; `None` if it is not a segment's.
     pub(super) fn parse(file: &str) -> Option<Self> {
         let (sequence, first) = file.strip_suffix(".wal")?.split_once('-')?;
@@ -32,7 +32,7 @@ impl Name {
     }
 }
 
-impl fmt::Display for Name {
+impl fmt::Display for SegmentName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}-{:016x}.wal", self.sequence, self.first.get())
     }
@@ -50,20 +50,20 @@ pub(in crate::disk) fn remove(folder: &Path) -> Result<(), StorageFault> {
     }
     for entry in std::fs::read_dir(folder).map_err(|e| fault("cannot list", folder, &e))? {
         let file = entry.map_err(|e| fault("cannot list", folder, &e))?.file_name();
-        if Name::parse(file.to_string_lossy().trim_end_matches(DRAFT_SUFFIX)).is_some() {
+        if SegmentName::parse(file.to_string_lossy().trim_end_matches(DRAFT_SUFFIX)).is_some() {
             remove_if_present(&folder.join(file))?;
         }
     }
-    Synced::remove(folder)
+    SyncedPosition::remove(folder)
 }
 
 /// Lists the segments in `folder`, oldest first. Fails if one is missing in between.
-pub(super) fn list(folder: &Path) -> Result<Vec<Name>, StorageFault> {
+pub(super) fn list(folder: &Path) -> Result<Vec<SegmentName>, StorageFault> {
     let entries = std::fs::read_dir(folder).map_err(|e| fault("cannot list", folder, &e))?;
     let mut names = Vec::new();
     for entry in entries {
         let file = entry.map_err(|e| fault("cannot list", folder, &e))?.file_name();
-        names.extend(file.to_str().and_then(Name::parse));
+        names.extend(file.to_str().and_then(SegmentName::parse));
     }
     names.sort_unstable();
     for pair in names.windows(2) {

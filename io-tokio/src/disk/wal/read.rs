@@ -8,11 +8,11 @@ use quorate_core::ids::{ClusterId, LogIndex, MemberId, Term};
 use quorate_core::storage::{Entry, EntryKind, HardState, LogContents, LogRead, SnapshotMetadata};
 use quorate_proto::{etcdserverpb, raftpb, walpb};
 
-use super::fold::{self, Fold, Folded};
 use super::frame::{Record, RecordKind};
-use super::name::{self, DRAFT_SUFFIX, Name};
-use super::scan::{Next, Scan};
-use super::synced::{self, Synced};
+use super::name::{self, DRAFT_SUFFIX, SegmentName};
+use super::rebuild::{self, LogBuilder, RebuiltLog};
+use super::scan::{Scan, ScanResult};
+use super::synced::{self, SyncedPosition};
 use super::write::{LogWriter, Tail};
 use super::{STEP_BYTES_MAX, Settings, damaged};
 use crate::disk::{MemberIdentity, fault, sync_folder};
@@ -55,12 +55,12 @@ pub fn open(
     remove_drafts(folder)?;
     // The process may have crashed after it renamed a segment, but before it synced the name.
     sync_folder(folder)?;
-    let ScannedLog { identity, names, tail, folded } = ScannedLog::read(folder, stored)?;
+    let ScannedLog { identity, names, tail, rebuilt } = ScannedLog::read(folder, stored)?;
     let mut writer = LogWriter::resume(folder, names, tail, identity, settings)?;
-    if folded.starts_over {
+    if rebuilt.starts_over {
         writer.start_over(stored)?;
     }
-    Ok((identity, FoundLog { stored: stored.clone(), contents: folded.contents }, writer))
+    Ok((identity, FoundLog { stored: stored.clone(), contents: rebuilt.contents }, writer))
 }
 
 /// Reads the log in `folder` like [`open`], but changes nothing. Also returns the paths of its
@@ -69,49 +69,51 @@ pub fn read(
     folder: &Path,
     stored: &SnapshotMetadata,
 ) -> Result<(MemberIdentity, FoundLog, Vec<PathBuf>), StorageFault> {
-    let ScannedLog { identity, names, folded, .. } = ScannedLog::read(folder, stored)?;
+    let ScannedLog { identity, names, rebuilt, .. } = ScannedLog::read(folder, stored)?;
     let segments = names.iter().map(|name| folder.join(name.to_string())).collect();
-    Ok((identity, FoundLog { stored: stored.clone(), contents: folded.contents }, segments))
+    Ok((identity, FoundLog { stored: stored.clone(), contents: rebuilt.contents }, segments))
 }
 
 /// Everything read from a log.
 struct ScannedLog {
     identity: MemberIdentity,
-    names: Names,
+    names: SegmentNames,
     tail: Tail,
-    folded: Folded,
+    rebuilt: RebuiltLog,
 }
 
 impl ScannedLog {
     fn read(folder: &Path, stored: &SnapshotMetadata) -> Result<Self, StorageFault> {
-        let mut reading = Reading::new(stored);
+        let mut reader = LogReader::new(stored);
         let names = name::list(folder)?;
         let Some(tail_name) = names.last().copied() else {
-            return Err(fold::refuse(folder, "it has no segments"));
+            return Err(rebuild::refuse(folder, "it has no segments"));
         };
         let mut tail = None;
         for name in &names {
-            tail = Some(reading.segment(folder.join(name.to_string()), *name == tail_name)?);
+            tail = Some(reader.segment(folder.join(name.to_string()), *name == tail_name)?);
         }
         let end = tail.unwrap_or_default();
         check_end(folder, tail_name, &end)?;
-        let End { crc, offset, last_frame, .. } = end;
-        let Some(metadata) = reading.metadata else {
-            return Err(fold::refuse(folder, "it does not name its member and cluster"));
+        let SegmentEnd { crc, offset, last_frame, .. } = end;
+        let Some(metadata) = reader.metadata else {
+            return Err(rebuild::refuse(folder, "it does not name its member and cluster"));
         };
         let identity = MemberIdentity::parse(&metadata);
-        let last = reading.fold.last().unwrap_or_default();
-        let folded = reading.fold.finish().map_err(|gap| fold::refuse_gap(folder, gap))?;
-        let unsure = last_frame.min(offset.saturating_sub(STEP_BYTES_MAX));
-        let tail = Tail { crc, offset, unsure, last, hard_state: folded.contents.hard_state };
-        Ok(Self { identity, names, tail, folded })
+        let last = reader.builder.last().unwrap_or_default();
+        let rebuilt = reader.builder.finish().map_err(|gap| rebuild::refuse_gap(folder, gap))?;
+        let rewrite_from = last_frame.min(offset.saturating_sub(STEP_BYTES_MAX));
+        let tail =
+            Tail { crc, offset, rewrite_from, last, hard_state: rebuilt.contents.hard_state };
+        Ok(Self { identity, names, tail, rebuilt })
     }
 }
 
 /// Fails if the last segment ends before the note of the last sync, unless it was copied earlier.
-fn check_end(folder: &Path, last: Name, end: &End) -> Result<(), StorageFault> {
-    let synced = Synced::read(folder).filter(|synced| synced.sequence == last.sequence);
-    let Some(Synced { offset, .. }) = synced.filter(|synced| synced.offset > end.offset) else {
+fn check_end(folder: &Path, last: SegmentName, end: &SegmentEnd) -> Result<(), StorageFault> {
+    let synced = SyncedPosition::read(folder).filter(|synced| synced.sequence == last.sequence);
+    let Some(SyncedPosition { offset, .. }) = synced.filter(|synced| synced.offset > end.offset)
+    else {
         return Ok(());
     };
     let path = folder.join(last.to_string());
@@ -135,29 +137,31 @@ fn check_end(folder: &Path, last: Name, end: &End) -> Result<(), StorageFault> {
 pub fn read_identity(folder: &Path) -> Result<MemberIdentity, StorageFault> {
     let names = name::list(folder)?;
     let Some(first) = names.first() else {
-        return Err(fold::refuse(folder, "it has no segments"));
+        return Err(rebuild::refuse(folder, "it has no segments"));
     };
     let mut scan = Scan::open(folder.join(first.to_string()), 0, names.len() == 1)?;
-    let mut reading = Reading::new(&SnapshotMetadata::default());
-    while reading.metadata.is_none() {
+    let mut reader = LogReader::new(&SnapshotMetadata::default());
+    while reader.metadata.is_none() {
         match scan.next()? {
-            Next::Record(record) => reading.take(&scan, record)?,
-            Next::End | Next::Torn => return Err(scan.damage("the metadata record is missing")),
+            ScanResult::Record(record) => reader.take(&scan, record)?,
+            ScanResult::End | ScanResult::Torn => {
+                return Err(scan.damage("the metadata record is missing"));
+            }
         }
     }
-    let metadata = reading.metadata.unwrap_or_default();
+    let metadata = reader.metadata.unwrap_or_default();
     Ok(MemberIdentity::parse(&metadata))
 }
 
 /// Returns the newest position at which the log may begin, without opening it for writing.
 pub fn beginning(folder: &Path) -> Result<SnapshotMetadata, StorageFault> {
     let end = SnapshotMetadata { index: LogIndex(u64::MAX), ..SnapshotMetadata::default() };
-    let mut reading = Reading::new(&end);
+    let mut reader = LogReader::new(&end);
     let names = name::list(folder)?;
-    for (place, name) in names.iter().enumerate() {
-        reading.segment(folder.join(name.to_string()), place + 1 == names.len())?;
+    for (position, name) in names.iter().enumerate() {
+        reader.segment(folder.join(name.to_string()), position + 1 == names.len())?;
     }
-    Ok(reading.fold.into_snapshot())
+    Ok(reader.builder.into_snapshot())
 }
 
 /// Removes segments that a crash left under their temporary names.
@@ -166,7 +170,7 @@ fn remove_drafts(folder: &Path) -> Result<(), StorageFault> {
     for entry in list {
         let path = entry.map_err(|e| fault("cannot list", folder, &e))?.path();
         let segment = path.file_name().and_then(|file| file.to_str()?.strip_suffix(DRAFT_SUFFIX));
-        if segment.and_then(Name::parse).is_some() {
+        if segment.and_then(SegmentName::parse).is_some() {
             std::fs::remove_file(&path).map_err(|e| fault("cannot remove", &path, &e))?;
         }
     }
@@ -175,57 +179,67 @@ fn remove_drafts(folder: &Path) -> Result<(), StorageFault> {
 
 /// The end of a segment's records.
 #[derive(Clone, Copy, Default)]
-struct End {
+struct SegmentEnd {
     crc: u32,
     offset: u64,
     last_frame: u64,
-    /// Whether a copy that was made during writes explains it.
+    /// Whether the log was copied while it was written, which explains an early end.
     is_copy: bool,
 }
 
-struct Reading {
-    fold: Fold,
+/// Checks the order of the records in each segment, and passes them to a [`LogBuilder`].
+struct LogReader {
+    builder: LogBuilder,
     metadata: Option<etcdserverpb::Metadata>,
     crc: u32,
     /// Records read of the present segment.
     records: u64,
 }
 
-impl Reading {
+impl LogReader {
     fn new(stored: &SnapshotMetadata) -> Self {
-        Self { fold: Fold::new(stored), metadata: None, crc: 0, records: 0 }
+        Self { builder: LogBuilder::new(stored), metadata: None, crc: 0, records: 0 }
     }
 
     /// Reads one segment to its end.
-    fn segment(&mut self, path: PathBuf, is_last: bool) -> Result<End, StorageFault> {
+    fn segment(&mut self, path: PathBuf, is_last: bool) -> Result<SegmentEnd, StorageFault> {
         let is_copy = is_last && path.parent().is_some_and(synced::is_copy);
         let mut scan = Scan::open(path, self.crc, is_last)?;
         scan.is_copy = is_copy;
         self.records = 0;
-        while let Next::Record(record) = scan.next()? {
+        while let ScanResult::Record(record) = scan.next()? {
             self.take(&scan, record)?;
         }
         if self.records < 2 {
             return Err(scan.damage("the first records of the segment are missing"));
         }
         self.crc = scan.crc;
-        Ok(End { crc: scan.crc, offset: scan.offset, last_frame: scan.last, is_copy: scan.is_copy })
+        Ok(SegmentEnd {
+            crc: scan.crc,
+            offset: scan.offset,
+            last_frame: scan.last,
+            is_copy: scan.is_copy,
+        })
     }
 
     fn take(&mut self, scan: &Scan, record: Record) -> Result<(), StorageFault> {
-        let place = self.records;
+        let position = self.records;
         self.records += 1;
         match record.kind {
-            RecordKind::Crc if place == 0 => Ok(()),
-            RecordKind::Metadata if place == 1 => self.metadata(&record),
+            RecordKind::Crc if position == 0 => Ok(()),
+            RecordKind::Metadata if position == 1 => self.metadata(&record),
             RecordKind::Crc | RecordKind::Metadata => {
                 Err("this kind of record belongs at the start of a segment")
             }
-            _ if place < 2 => Err("the first records of the segment are missing"),
-            RecordKind::Entry => parse_entry(&record).and_then(|entry| self.fold.entry(entry)),
-            RecordKind::HardState => parse_hard_state(&record).map(|it| self.fold.hard_state = it),
+            _ if position < 2 => Err("the first records of the segment are missing"),
+            RecordKind::Entry => {
+                parse_entry(&record).and_then(|entry| self.builder.add_entry(entry))
+            }
+            RecordKind::HardState => {
+                parse_hard_state(&record).map(|it| self.builder.hard_state = it)
+            }
             RecordKind::Snapshot => {
-                parse_snapshot(&record).map(|snapshot| self.fold.snapshot(snapshot))
+                parse_snapshot(&record).map(|snapshot| self.builder.add_marker(snapshot))
             }
         }
         .map_err(|why| scan.damage(why))
@@ -280,4 +294,4 @@ fn parse_snapshot(record: &Record) -> Result<SnapshotMetadata, &'static str> {
 }
 
 /// The names of a log's segments, oldest first.
-pub(super) type Names = Vec<Name>;
+pub(super) type SegmentNames = Vec<SegmentName>;

@@ -1,4 +1,8 @@
 //! Reads and verifies one segment, record by record.
+//!
+//! A record is *torn* if a crash interrupted its write. It was never acknowledged, so it may be
+//! dropped. Any other invalid record is *damage*, and fails the start. A *step* is what is written
+//! between two syncs.
 
 use std::fs::File;
 use std::io::{BufReader, Read};
@@ -29,7 +33,7 @@ pub(super) struct Scan {
 
 /// The result of reading the next record.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum ScanResult {
     /// A valid record.
     Record(Record),
     /// The end: only zeros follow.
@@ -49,19 +53,19 @@ impl Scan {
     }
 
     /// Reads the next record.
-    pub(super) fn next(&mut self) -> Result<Next, StorageFault> {
+    pub(super) fn next(&mut self) -> Result<ScanResult, StorageFault> {
         let left = self.size - self.offset;
         if left < HEADER_BYTES {
             let rest = self.read(left)?;
             return match rest.iter().all(|byte| *byte == 0) {
-                true => Ok(Next::End),
-                false => self.cut_off("the record's length is cut off"),
+                true => Ok(ScanResult::End),
+                false => self.handle_cut_off("the record's length is cut off"),
             };
         }
         let mut header = [0; HEADER_BYTES as usize];
         self.file.read_exact(&mut header).map_err(|e| read_fault(&self.path, &e))?;
         if header == [0; 8] {
-            return self.end();
+            return self.handle_zero_length();
         }
         let Some(lengths) = Lengths::parse(header) else {
             return Err(self.damage("the record's length is invalid"));
@@ -69,7 +73,7 @@ impl Scan {
         if lengths.body() > left - HEADER_BYTES {
             let start = self.read((left - HEADER_BYTES).min(64))?;
             return match frame::agrees(&start, lengths) {
-                true => self.cut_off("the record extends past the end of the file"),
+                true => self.handle_cut_off("the record extends past the end of the file"),
                 false => Err(self.damage("the record's length extends past the end of the file")),
             };
         }
@@ -77,20 +81,22 @@ impl Scan {
         self.check_record(&body, lengths)
     }
 
-    fn check_record(&mut self, body: &Bytes, lengths: Lengths) -> Result<Next, StorageFault> {
+    fn check_record(&mut self, body: &Bytes, lengths: Lengths) -> Result<ScanResult, StorageFault> {
         let why = match frame::parse(body, lengths) {
-            Ok(record) if self.accept(&record) => {
+            Ok(record) if self.extend_checksum(&record) => {
                 self.last = self.offset;
                 self.offset += HEADER_BYTES + lengths.body();
-                return Ok(Next::Record(record));
+                return Ok(ScanResult::Record(record));
             }
             Ok(_) => "the checksum does not match",
             Err(why) => why,
         };
+        // Earlier segments were synced before the next one was created, so only the last can be
+        // torn.
         if self.is_last && frame::is_torn(body, lengths, self.offset + HEADER_BYTES) {
             self.is_copy &= body.ends_with(&[0; HEADER_BYTES as usize]);
-            let reach = STEP_BYTES_MAX.max(HEADER_BYTES + lengths.body());
-            return self.torn(reach, why);
+            let unsynced_bytes_max = STEP_BYTES_MAX.max(HEADER_BYTES + lengths.body());
+            return self.classify_torn_record(unsynced_bytes_max, why);
         }
         Err(self.damage(why))
     }
@@ -98,7 +104,7 @@ impl Scan {
     /// Updates the chain's checksum. Returns false if the record does not match it. A checksum
     /// record states the checksum so far; in the oldest segment there is nothing to compare it
     /// with.
-    fn accept(&mut self, record: &Record) -> bool {
+    fn extend_checksum(&mut self, record: &Record) -> bool {
         if record.kind == RecordKind::Crc {
             let is_start = self.crc == 0 && self.offset == 0;
             let is_good = is_start || record.crc == self.crc;
@@ -114,46 +120,64 @@ impl Scan {
     }
 
     /// Handles a length of zero: this is the end, unless other data follows.
-    fn end(&mut self) -> Result<Next, StorageFault> {
+    fn handle_zero_length(&mut self) -> Result<ScanResult, StorageFault> {
         if !self.is_last {
-            return Ok(Next::End);
+            return Ok(ScanResult::End);
         }
         let sector_left = (SECTOR_BYTES - self.offset % SECTOR_BYTES - HEADER_BYTES)
             .min(self.size - self.offset - HEADER_BYTES);
+        // A sector is written whole or not at all. A crash cannot leave data after these zeros in
+        // the same sector.
         if self.read(sector_left)?.iter().any(|byte| *byte != 0) {
             return Err(self.damage("zeros precede other data"));
         }
-        match self.last_data()? {
-            None => Ok(Next::End),
-            // The writer has overtaken the program that made the copy, by any distance.
-            Some(_) if self.is_copy => Ok(Next::Torn),
-            Some(last) => self.torn_until(last, STEP_BYTES_MAX, "zeros precede other data"),
+        match self.last_nonzero_offset()? {
+            None => Ok(ScanResult::End),
+            // The copy read zeros here, and later read what the member had written meanwhile. That
+            // may be any number of steps.
+            Some(_) if self.is_copy => Ok(ScanResult::Torn),
+            Some(last) => {
+                self.torn_if_within_step(last, STEP_BYTES_MAX, "zeros precede other data")
+            }
         }
     }
 
-    fn torn(&mut self, reach: u64, why: &'static str) -> Result<Next, StorageFault> {
-        match self.last_data()? {
-            None => Ok(Next::Torn),
+    fn classify_torn_record(
+        &mut self,
+        unsynced_bytes_max: u64,
+        why: &'static str,
+    ) -> Result<ScanResult, StorageFault> {
+        match self.last_nonzero_offset()? {
+            None => Ok(ScanResult::Torn),
             Some(last) => {
                 self.is_copy = false;
-                self.torn_until(last, reach, why)
+                self.torn_if_within_step(last, unsynced_bytes_max, why)
             }
         }
     }
 
     /// A crash can only have interrupted unsynced writes, which are never more than one step. If
     /// data follows further behind, a synced record is damaged.
-    fn torn_until(&self, last: u64, reach: u64, why: &str) -> Result<Next, StorageFault> {
-        if last < self.offset + reach { Ok(Next::Torn) } else { Err(self.damage(why)) }
+    fn torn_if_within_step(
+        &self,
+        last: u64,
+        unsynced_bytes_max: u64,
+        why: &str,
+    ) -> Result<ScanResult, StorageFault> {
+        if last < self.offset + unsynced_bytes_max {
+            Ok(ScanResult::Torn)
+        } else {
+            Err(self.damage(why))
+        }
     }
 
-    fn cut_off(&mut self, why: &str) -> Result<Next, StorageFault> {
+    fn handle_cut_off(&mut self, why: &str) -> Result<ScanResult, StorageFault> {
         self.is_copy = false;
-        if self.is_last { Ok(Next::Torn) } else { Err(self.damage(why)) }
+        if self.is_last { Ok(ScanResult::Torn) } else { Err(self.damage(why)) }
     }
 
     /// Returns the offset of the last nonzero byte in the unread part.
-    fn last_data(&mut self) -> Result<Option<u64>, StorageFault> {
+    fn last_nonzero_offset(&mut self) -> Result<Option<u64>, StorageFault> {
         let mut last = None;
         let mut block = vec![0; 256 << 10];
         let zeros = vec![0; 256 << 10];

@@ -35,12 +35,12 @@ pub(in crate::disk) fn has_note(folder: &Path) -> bool {
 
 /// The end of the synced records: a segment and an offset in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Synced {
+pub(super) struct SyncedPosition {
     pub(super) sequence: u64,
     pub(super) offset: u64,
 }
 
-impl Synced {
+impl SyncedPosition {
     /// Reads the note; `None` if it is missing or invalid.
     pub(super) fn read(folder: &Path) -> Option<Self> {
         load(&folder.join(NAME)).map(|[sequence, offset]| Self { sequence, offset })
@@ -55,12 +55,12 @@ impl Synced {
 
 /// Whether the log in `folder` was copied from one that was not closed.
 pub(super) fn is_copy(folder: &Path) -> bool {
-    load(&folder.join(IN_USE)).is_some_and(|original| identify(folder) != Some(original))
+    load(&folder.join(IN_USE)).is_some_and(|original| file_identity(folder) != Some(original))
 }
 
 /// Tells the file of the note from all copies of it. Numbers of inodes are used again, so the time
 /// of its birth counts too, if the file system knows it. Numbers of devices change at a reboot.
-fn identify(folder: &Path) -> Option<[u64; 2]> {
+fn file_identity(folder: &Path) -> Option<[u64; 2]> {
     let file = folder.join(NAME).metadata().ok()?;
     let born = file.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
     Some([file.ino(), born.unwrap_or_default().as_nanos() as u64])
@@ -82,30 +82,33 @@ fn encode([first, second]: [u64; 2]) -> [u8; 20] {
     bytes
 }
 
-/// Writes notes. Without its file none are written, and the scan may take damage for a crash.
+/// The file `synced`, open for writing. If it cannot be opened, no position is noted, and the next
+/// start may mistake damage for a torn write.
 #[derive(Debug)]
-pub(super) struct Notes {
+pub(super) struct SyncedPositionFile {
     file: Option<File>,
     folder: PathBuf,
 }
 
-impl Notes {
-    /// Opens the notes. A copy becomes an original here, so it first loses the note it came with.
+impl SyncedPositionFile {
+    /// Opens the file. A copied log counts as an original from now on, so the note that was copied
+    /// with it, which may be ahead of its segment, is removed first.
     pub(super) fn open(folder: &Path) -> Result<Self, StorageFault> {
         if is_copy(folder) {
-            Synced::remove(folder)?;
+            SyncedPosition::remove(folder)?;
         }
         let mut options = File::options();
         options.write(true).create(true).truncate(false).mode(0o600);
         let file = options.open(folder.join(NAME)).ok();
-        if let (Some(own), Ok(in_use)) = (identify(folder), options.open(folder.join(IN_USE))) {
+        if let (Some(own), Ok(in_use)) = (file_identity(folder), options.open(folder.join(IN_USE)))
+        {
             // After a failure, copies count as originals.
             let _ = in_use.write_all_at(&encode(own), 0);
         }
         Ok(Self { file, folder: folder.to_path_buf() })
     }
 
-    pub(super) fn write(&self, synced: Synced) {
+    pub(super) fn write(&self, synced: SyncedPosition) {
         if let Some(file) = &self.file {
             // After a failure the older note stays, which is still correct.
             let _ = file.write_all_at(&encode([synced.sequence, synced.offset]), 0);
@@ -113,7 +116,7 @@ impl Notes {
     }
 }
 
-impl Drop for Notes {
+impl Drop for SyncedPositionFile {
     fn drop(&mut self) {
         // A rollback may have put a copy in this place before the member has stopped.
         if !is_copy(&self.folder) {

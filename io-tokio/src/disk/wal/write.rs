@@ -15,14 +15,14 @@ use quorate_core::storage::{Entry, EntryKind, HardState, SnapshotMetadata};
 use quorate_proto::{etcdserverpb, walpb};
 
 use super::frame::{self, RecordKind, frame_bytes_max};
-use super::name::{DRAFT_SUFFIX, Name};
-use super::read::Names;
-use super::synced::{Notes, Synced};
+use super::name::{DRAFT_SUFFIX, SegmentName};
+use super::read::SegmentNames;
+use super::synced::{SyncedPosition, SyncedPositionFile};
 use super::write_buffer::Frames;
 use super::{STEP_BYTES_MAX, Settings, ZEROS_AHEAD_BYTES};
 use crate::disk::first_log::FirstLog;
 use crate::disk::identity::IdentityFile;
-use crate::disk::removal::Doomed;
+use crate::disk::removal::FileToFree;
 use crate::disk::{
     AppendCost, LogWrite, MemberIdentity, allocate, create_folder, fault, sync_folder,
 };
@@ -35,7 +35,7 @@ const SYNC_EXPECTED: Duration = Duration::from_secs(1);
 pub struct LogWriter {
     folder: PathBuf,
     /// All segments, oldest first; the last one is being written.
-    names: Names,
+    names: SegmentNames,
     file: File,
     /// Allocated size of the file.
     size: u64,
@@ -58,7 +58,7 @@ pub struct LogWriter {
     data: Vec<u8>,
     /// What the current append took so far.
     cost: AppendCost,
-    notes: Notes,
+    synced_position: SyncedPositionFile,
     settings: Settings,
     /// The first failure. After it, nothing is written any more.
     broken: Option<StorageFault>,
@@ -69,9 +69,9 @@ pub struct LogWriter {
 pub(super) struct Tail {
     pub(super) crc: u32,
     pub(super) offset: u64,
-    /// The earliest offset at which the last step before `offset` can begin: its sync may have
-    /// failed.
-    pub(super) unsure: u64,
+    /// The bytes from here to `offset` are written again, because their sync may have failed. It is
+    /// the earliest offset at which the last step (the writes between two syncs) can begin.
+    pub(super) rewrite_from: u64,
     pub(super) last: LogIndex,
     pub(super) hard_state: HardState,
 }
@@ -92,24 +92,24 @@ pub fn create(
     // Notes about a log whose segments were removed do not hold for the new one.
     FirstLog::beside(folder).remove()?;
     IdentityFile::beside(folder).remove()?;
-    Synced::remove(folder)?;
-    let name = Name { sequence: 0, first: LogIndex(0) };
+    SyncedPosition::remove(folder)?;
+    let name = SegmentName { sequence: 0, first: LogIndex(0) };
     let mut crc = 0;
     let metadata = encode_metadata(identity);
     let start = SnapshotMetadata::default();
-    let begin = begin(&mut crc, &metadata, &HardState::default(), Some(&start));
-    make_segment(folder, name, &begin, settings.segment_bytes).map(drop)
+    let header = encode_segment_header(&mut crc, &metadata, &HardState::default(), Some(&start));
+    make_segment(folder, name, &header, settings.segment_bytes).map(drop)
 }
 
 impl LogWriter {
     pub(super) fn resume(
         folder: &Path,
-        names: Names,
+        names: SegmentNames,
         tail: Tail,
         identity: MemberIdentity,
         settings: Settings,
     ) -> Result<Self, StorageFault> {
-        let name = names.last().map(Name::to_string).unwrap_or_default();
+        let name = names.last().map(SegmentName::to_string).unwrap_or_default();
         let path = folder.join(name);
         let file = open_segment(&path)?;
         let (size, has_blocks) = clean_tail(&file, &path, &tail, settings.segment_bytes)?;
@@ -130,7 +130,7 @@ impl LogWriter {
             frames: Frames::default(),
             data: Vec::new(),
             cost: AppendCost::default(),
-            notes: Notes::open(folder)?,
+            synced_position: SyncedPositionFile::open(folder)?,
             settings,
             broken: None,
         })
@@ -149,6 +149,8 @@ impl LogWriter {
         let first = self.last.next().min(snapshot.index);
         self.begin_segment(first, Some(snapshot))?;
         self.last = snapshot.index;
+        // The old segments go last. Until the new one is durable, they have the only copy of the
+        // term and the vote.
         self.drop_segments(self.names.len() - 1)
     }
 
@@ -159,6 +161,8 @@ impl LogWriter {
         for entry in &batch.entries {
             self.append_entry(entry)?;
         }
+        // The hard state comes last, so that a crash cannot leave a commit index without its
+        // entries.
         batch.hard_state.map_or(Ok(()), |state| self.append_hard_state(state))
     }
 
@@ -187,11 +191,13 @@ impl LogWriter {
     fn append_record(&mut self, kind: RecordKind, tail: &Bytes) -> Result<(), StorageFault> {
         let bytes = frame_bytes_max(self.data.len() + tail.len());
         let pending = self.unsynced + self.frames.bytes();
+        // The next start accepts torn records only within one step of the end. With more unsynced
+        // bytes, the remains of a crash would look like damage.
         if pending > 0 && pending + bytes > STEP_BYTES_MAX {
             self.sync()?;
         }
         if self.offset + self.frames.bytes() + bytes > self.size {
-            self.make_room(bytes)?;
+            self.roll_segment(bytes)?;
         }
         self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, &self.data), tail);
         self.frames.push(kind, self.crc, &self.data, tail);
@@ -199,7 +205,7 @@ impl LogWriter {
     }
 
     /// Begins a new segment, and enlarges it if the record is longer than a segment.
-    fn make_room(&mut self, bytes: u64) -> Result<(), StorageFault> {
+    fn roll_segment(&mut self, bytes: u64) -> Result<(), StorageFault> {
         self.sync()?;
         self.begin_segment(self.last.max(LogIndex(1)), None)?;
         if self.offset + bytes > self.size {
@@ -217,15 +223,18 @@ impl LogWriter {
         first: LogIndex,
         snapshot: Option<&SnapshotMetadata>,
     ) -> Result<(), StorageFault> {
+        // Only the last segment may have a torn end, so this one is complete and durable before its
+        // successor exists.
         self.file.set_len(self.offset).map_err(|e| fault("cannot cut", &self.path(), &e))?;
         self.sync_file()?;
         let sequence = self.names.last().map_or(0, |name| name.sequence + 1);
-        let name = Name { sequence, first };
-        let begin = begin(&mut self.crc, &self.metadata, &self.hard_state, snapshot);
-        self.file = make_segment(&self.folder, name, &begin, self.settings.segment_bytes)?;
+        let name = SegmentName { sequence, first };
+        let header =
+            encode_segment_header(&mut self.crc, &self.metadata, &self.hard_state, snapshot);
+        self.file = make_segment(&self.folder, name, &header, self.settings.segment_bytes)?;
         self.names.push(name);
         self.size = self.settings.segment_bytes;
-        self.offset = begin.len() as u64;
+        self.offset = header.len() as u64;
         self.filled = self.offset;
         Ok(())
     }
@@ -268,8 +277,10 @@ impl LogWriter {
         if self.unsynced > 0 {
             self.sync_file()?;
             self.unsynced = 0;
+            // Noted only after the sync: the next start reports damage if the log ends before the
+            // note.
             let sequence = self.names.last().map_or(0, |name| name.sequence);
-            self.notes.write(Synced { sequence, offset: self.offset });
+            self.synced_position.write(SyncedPosition { sequence, offset: self.offset });
         }
         Ok(())
     }
@@ -291,7 +302,7 @@ impl LogWriter {
     }
 
     fn path(&self) -> PathBuf {
-        self.folder.join(self.names.last().map(Name::to_string).unwrap_or_default())
+        self.folder.join(self.names.last().map(SegmentName::to_string).unwrap_or_default())
     }
 
     /// Removes the oldest `count` segments.
@@ -302,21 +313,23 @@ impl LogWriter {
         let mut held = Vec::new();
         for name in self.names.drain(..count) {
             let path = self.folder.join(name.to_string());
-            held.extend(Doomed::hold(&path));
+            held.extend(FileToFree::hold(&path));
             std::fs::remove_file(&path).map_err(|e| fault("cannot remove", &path, &e))?;
         }
         sync_folder(&self.folder)?;
         // If no thread can be started, their space is freed at once.
-        let free = || held.into_iter().for_each(Doomed::free);
+        let free = || held.into_iter().for_each(FileToFree::free);
         let _ = crate::background::start("old segments", 0, free);
         Ok(())
     }
 
     /// Runs `work`, unless an earlier call has failed. Remembers a failure.
-    fn guard<T>(
+    fn unless_broken<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, StorageFault>,
     ) -> Result<T, StorageFault> {
+        // After a failed fsync the kernel may mark the unwritten pages as clean. A second fsync
+        // would then succeed although the records are not on the disk.
         if let Some(fault) = &self.broken {
             return Err(fault.clone());
         }
@@ -328,7 +341,7 @@ impl LogWriter {
 
 impl LogWrite for LogWriter {
     fn append(&mut self, batches: &[Persist]) -> Result<AppendCost, StorageFault> {
-        self.guard(|log| {
+        self.unless_broken(|log| {
             log.cost = AppendCost::default();
             for batch in batches {
                 log.append_batch(batch)?;
@@ -341,7 +354,7 @@ impl LogWrite for LogWriter {
     /// Writes the marker, then removes the segments that end before it. The segment with the
     /// marker's own index stays: etcd's tools look for the marker by the names of files.
     fn cut(&mut self, snapshot: &SnapshotMetadata) -> Result<(), StorageFault> {
-        self.guard(|log| {
+        self.unless_broken(|log| {
             if log.hard_state.commit < snapshot.index {
                 // The entries up to the marker are committed, and etcd's tools ignore a marker
                 // beyond the commit index.
@@ -350,6 +363,8 @@ impl LogWrite for LogWriter {
             log.data = encode_snapshot(snapshot);
             log.append_record(RecordKind::Snapshot, &Bytes::new())?;
             log.sync()?;
+            // The marker is durable by now. Otherwise a crash could leave a log that lacks its
+            // first entries and does not say where it begins.
             let kept = log.names.iter().rposition(|name| name.first <= snapshot.index);
             log.drop_segments(kept.unwrap_or(0))
         })
@@ -368,13 +383,13 @@ fn clean_tail(
     file: &File,
     path: &Path,
     tail: &Tail,
-    least: u64,
+    size_min: u64,
 ) -> Result<(u64, bool), StorageFault> {
     let work = || {
-        let size = file.metadata()?.len().max(least);
-        let mut step = vec![0; (tail.offset - tail.unsure) as usize];
-        file.read_exact_at(&mut step, tail.unsure)?;
-        file.write_all_at(&step, tail.unsure)?;
+        let size = file.metadata()?.len().max(size_min);
+        let mut step = vec![0; (tail.offset - tail.rewrite_from) as usize];
+        file.read_exact_at(&mut step, tail.rewrite_from)?;
+        file.write_all_at(&step, tail.rewrite_from)?;
         file.set_len(tail.offset)?;
         let has_blocks = allocate(file, size)?;
         file.sync_all()?;
@@ -384,15 +399,22 @@ fn clean_tail(
 }
 
 /// Creates and syncs a segment under a temporary name, then renames it.
-fn make_segment(folder: &Path, name: Name, begin: &[u8], bytes: u64) -> Result<File, StorageFault> {
+fn make_segment(
+    folder: &Path,
+    name: SegmentName,
+    header: &[u8],
+    bytes: u64,
+) -> Result<File, StorageFault> {
     let path = folder.join(name.to_string());
+    // A segment without its first records counts as damage, so it gets its real name only when they
+    // are durable.
     let draft = folder.join(format!("{name}{DRAFT_SUFFIX}"));
     let mut options = OpenOptions::new();
     options.write(true).read(true).create(true).truncate(true).mode(0o600);
     let work = || {
         let file = options.open(&draft)?;
-        allocate(&file, bytes.max(begin.len() as u64))?;
-        file.write_all_at(begin, 0)?;
+        allocate(&file, bytes.max(header.len() as u64))?;
+        file.write_all_at(header, 0)?;
         file.sync_all()?;
         std::fs::rename(&draft, &path)?;
         Ok(file)
@@ -403,7 +425,7 @@ fn make_segment(folder: &Path, name: Name, begin: &[u8], bytes: u64) -> Result<F
 }
 
 /// Encodes the first records of a segment, with a marker if the log starts over.
-fn begin(
+fn encode_segment_header(
     crc: &mut u32,
     metadata: &[u8],
     state: &HardState,

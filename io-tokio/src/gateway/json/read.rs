@@ -54,7 +54,8 @@ impl<'de> Visitor<'de> for Object<'_> {
                 continue;
             }
             let excludes = |other: &&Field| {
-                other.number == field.number || field.oneof.is_some() && other.oneof == field.oneof
+                other.number == field.number
+                    || (field.oneof.is_some() && other.oneof == field.oneof)
             };
             if set.iter().any(excludes) {
                 return Err(A::Error::custom(format!(

@@ -53,7 +53,7 @@ const STALL_MAX: Duration = Duration::from_secs(3);
 /// Large responses that are read at once; the other processors are for other work.
 const READERS: Bounds = Bounds { at_once: 4, of_one: 3, waiting: RANGES_WAITING_MAX };
 /// Responses without memory wait in a queue, of which one at a time is served.
-const LINE: Bounds = Bounds { at_once: 1, of_one: 1, waiting: RANGES_WAITING_MAX };
+const MEMORY_QUEUE: Bounds = Bounds { at_once: 1, of_one: 1, waiting: RANGES_WAITING_MAX };
 /// How often waiting responses check for stalled clients.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Length of a message's prefix: a compression flag, and the message's length.
@@ -67,20 +67,21 @@ pub struct Replies(Arc<Inner>);
 struct Inner {
     budget: Arc<Semaphore>,
     bytes_max: usize,
-    line: FairQueue,
+    memory_queue: FairQueue,
     readers: FairQueue,
     /// Turns for reading responses to writes: several for small ones, one for large ones.
     write_turns: [Arc<Semaphore>; 2],
-    sending: Mutex<Sendings>,
+    sending: Mutex<ResponsesInFlight>,
 }
 
 /// Responses being sent, by number.
 #[derive(Debug, Default)]
-struct Sendings {
-    begun: u64,
+struct ResponsesInFlight {
+    /// The number of the newest response.
+    last_number: u64,
     /// When stalled responses were last searched.
     checked_at: Option<Instant>,
-    open: BTreeMap<u64, Weak<Mutex<Unsent>>>,
+    open: BTreeMap<u64, Weak<Mutex<UnsentRest>>>,
 }
 
 impl Default for Replies {
@@ -95,7 +96,7 @@ impl Replies {
         Self(Arc::new(Inner {
             budget: Arc::new(Semaphore::new(bytes_max)),
             bytes_max,
-            line: FairQueue::new(LINE),
+            memory_queue: FairQueue::new(MEMORY_QUEUE),
             readers: FairQueue::new(READERS),
             write_turns: [READERS.at_once, 1].map(|turns| Arc::new(Semaphore::new(turns))),
             sending: Mutex::default(),
@@ -116,20 +117,22 @@ impl Replies {
         &self,
         work: impl AsyncFnOnce() -> Result<T, Status>,
     ) -> Result<T, Status> {
-        let _turn = self.0.line.enter(ConnectionNumber::here(), None).await.map_err(status)?;
+        let _turn =
+            self.0.memory_queue.enter(ConnectionNumber::here(), None).await.map_err(status)?;
         work().await
     }
 
     /// Sends a body slice by slice; it is dropped if the client stalls.
     fn send(&self, body: Body) -> Body {
-        let rest = Unsent { body: Some(body), begun: Bytes::new(), moved: Instant::now() };
+        let rest =
+            UnsentRest { body: Some(body), frame_rest: Bytes::new(), last_read_at: Instant::now() };
         let rest = Arc::new(Mutex::new(rest));
         let mut sending = self.0.sending.lock();
-        sending.begun += 1;
-        let number = sending.begun;
+        sending.last_number += 1;
+        let number = sending.last_number;
         sending.open.insert(number, Arc::downgrade(&rest));
         drop(sending);
-        Body::new(Sending { rest, number, replies: self.clone() })
+        Body::new(ResponseInFlight { rest, number, replies: self.clone() })
     }
 
     /// Waits for a turn to read large responses on the serving threads.
@@ -144,7 +147,7 @@ impl Replies {
     }
 
     /// Drops stalled responses; runs at most once per [`POLL_INTERVAL`].
-    fn give_up_stalled(&self) {
+    fn drop_stalled(&self) {
         let mut sending = self.0.sending.lock();
         if sending.checked_at.is_some_and(|checked_at| checked_at.elapsed() < POLL_INTERVAL) {
             return;
@@ -155,9 +158,9 @@ impl Replies {
         for rest in open {
             // If it is locked, it is being sent right now, perhaps by this thread.
             let Ok(mut rest) = rest.try_lock() else { continue };
-            if rest.moved.elapsed() > STALL_MAX {
+            if rest.last_read_at.elapsed() > STALL_MAX {
                 rest.body = None;
-                rest.begun = Bytes::new();
+                rest.frame_rest = Bytes::new();
             }
         }
     }
@@ -186,6 +189,8 @@ impl Reservation {
             Err(TryAcquireError::NoPermits) if self.waits_for_memory => {}
             Err(_) => return false,
         }
+        // One future for all rounds of the loop: a new one would lose its place in the semaphore's
+        // queue, and the permits that it has gathered.
         let mut waiting = pin!(budget.clone().acquire_many_owned(bytes));
         loop {
             tokio::select! {
@@ -195,7 +200,7 @@ impl Reservation {
                     self.permit.merge(more);
                     return true;
                 }
-                () = tokio::time::sleep(POLL_INTERVAL) => self.replies.give_up_stalled(),
+                () = tokio::time::sleep(POLL_INTERVAL) => self.replies.drop_stalled(),
             }
         }
     }
@@ -220,7 +225,7 @@ impl Reservation {
 }
 
 /// The messages of a response in parts, with their prefixes.
-type Parts = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
+type PartStream = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
 
 /// Tells how to send a response, in its extensions. tonic's own encoder would keep a buffer of the
 /// largest message for as long as the response lasts.
@@ -229,7 +234,7 @@ pub(super) enum ResponseBody {
     /// Sends these pieces instead of the message.
     Pieces { pieces: VecDeque<Bytes>, reservation: Arc<Reservation> },
     /// Sends these messages, which may be large, instead of the stream's.
-    Stream { parts: Arc<Mutex<Option<Parts>>>, replies: Replies },
+    Stream { parts: Arc<Mutex<Option<PartStream>>>, replies: Replies },
 }
 
 impl ResponseBody {
@@ -245,14 +250,14 @@ impl ResponseBody {
 /// Encodes a message with its prefix.
 pub(super) fn framed(message: &impl Message) -> Result<Bytes, Status> {
     let length = message.encoded_len();
-    let mut framed = begun(length, length)?;
+    let mut framed = buffer_with_prefix(length, length)?;
     // The buffer grows, so this cannot fail.
     let _ = message.encode(&mut framed);
     Ok(framed.freeze())
 }
 
 /// Writes the prefix for a message of that length, into a buffer with this capacity for the rest.
-fn begun(length: usize, capacity: usize) -> Result<BytesMut, Status> {
+fn buffer_with_prefix(length: usize, capacity: usize) -> Result<BytesMut, Status> {
     let length = u32::try_from(length);
     let length = length.map_err(|_| Status::resource_exhausted("the response is too large"))?;
     let mut head = BytesMut::with_capacity(PREFIX_BYTES + capacity);
@@ -304,7 +309,7 @@ impl Pieces {
     ) -> Result<tonic::Response<T>, Status> {
         let length = first.encoded_len();
         reservation.shrink_to(self.bytes + length);
-        let mut head = begun(self.bytes + length, length)?;
+        let mut head = buffer_with_prefix(self.bytes + length, length)?;
         // The buffer grows, so this cannot fail.
         let _ = first.encode(&mut head);
         self.pieces.push_front(head.freeze());
@@ -323,7 +328,7 @@ impl HeldReservation {
     /// Sends the same response in another form, such as JSON.
     pub(crate) fn send(self, body: Body) -> Body {
         let replies = self.0.replies.clone();
-        replies.send(Body::new(Holding { body, _held: self }))
+        replies.send(Body::new(ReservedBody { body, _held: self }))
     }
 }
 
@@ -332,25 +337,27 @@ pub(super) fn attach_body(mut answer: Response<Body>) -> Response<Body> {
     match answer.extensions_mut().remove::<ResponseBody>() {
         None => answer,
         Some(ResponseBody::Stream { parts, replies }) => match parts.lock().take() {
-            Some(parts) => answer.map(|_| replies.send(Body::new(Call { parts, is_over: false }))),
+            Some(parts) => {
+                answer.map(|_| replies.send(Body::new(PartsBody { parts, is_over: false })))
+            }
             None => answer,
         },
         Some(ResponseBody::Pieces { pieces, reservation }) => {
             let held = HeldReservation(reservation);
             answer.extensions_mut().insert(held.clone());
             let parts = Box::pin(stream::iter(pieces.into_iter().map(Ok)));
-            answer.map(|_| held.send(Body::new(Call { parts, is_over: false })))
+            answer.map(|_| held.send(Body::new(PartsBody { parts, is_over: false })))
         }
     }
 }
 
 /// A body with its reservation.
-struct Holding {
+struct ReservedBody {
     body: Body,
     _held: HeldReservation,
 }
 
-impl http_body::Body for Holding {
+impl http_body::Body for ReservedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -363,12 +370,12 @@ impl http_body::Body for Holding {
 }
 
 /// The encoded messages of a response, then its trailers.
-struct Call {
-    parts: Parts,
+struct PartsBody {
+    parts: PartStream,
     is_over: bool,
 }
 
-impl http_body::Body for Call {
+impl http_body::Body for PartsBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -394,20 +401,21 @@ impl http_body::Body for Call {
 
 /// The unread rest of a response; no body if it was dropped.
 #[derive(Debug)]
-struct Unsent {
+struct UnsentRest {
     body: Option<Body>,
     /// The unsent rest of a frame.
-    begun: Bytes,
-    moved: Instant,
+    frame_rest: Bytes,
+    /// When the client last read from it.
+    last_read_at: Instant,
 }
 
-struct Sending {
-    rest: Arc<Mutex<Unsent>>,
+struct ResponseInFlight {
+    rest: Arc<Mutex<UnsentRest>>,
     number: u64,
     replies: Replies,
 }
 
-impl http_body::Body for Sending {
+impl http_body::Body for ResponseInFlight {
     type Data = Bytes;
     type Error = Status;
 
@@ -422,23 +430,23 @@ impl http_body::Body for Sending {
                        others needed its memory";
             return Poll::Ready(Some(Err(Status::unavailable(why))));
         };
-        if rest.begun.is_empty() {
+        if rest.frame_rest.is_empty() {
             let frame = ready!(Pin::new(body).poll_frame(cx));
-            rest.moved = Instant::now();
+            rest.last_read_at = Instant::now();
             match frame.map(|frame| frame.map(Frame::into_data)) {
                 None => return Poll::Ready(None),
                 Some(Err(error)) => return Poll::Ready(Some(Err(error))),
                 Some(Ok(Err(trailers))) => return Poll::Ready(Some(Ok(trailers))),
-                Some(Ok(Ok(data))) => rest.begun = data,
+                Some(Ok(Ok(data))) => rest.frame_rest = data,
             }
         }
-        rest.moved = Instant::now();
-        let slice = rest.begun.len().min(SLICE_BYTES);
-        Poll::Ready(Some(Ok(Frame::data(rest.begun.split_to(slice)))))
+        rest.last_read_at = Instant::now();
+        let slice = rest.frame_rest.len().min(SLICE_BYTES);
+        Poll::Ready(Some(Ok(Frame::data(rest.frame_rest.split_to(slice)))))
     }
 }
 
-impl Drop for Sending {
+impl Drop for ResponseInFlight {
     fn drop(&mut self) {
         self.replies.0.sending.lock().open.remove(&self.number);
     }

@@ -68,7 +68,7 @@ async fn only_the_first_in_line_waits_for_room() {
 #[tokio::test]
 async fn a_full_line_refuses() {
     let replies = Replies::default();
-    let turn = replies.0.line.enter(ConnectionNumber::here(), None).await.unwrap();
+    let turn = replies.0.memory_queue.enter(ConnectionNumber::here(), None).await.unwrap();
     let in_turn = || ConnectionNumber::next().scope(replies.in_turn(async || Ok(())));
     let mut waiting: Vec<_> = (0..RANGES_WAITING_MAX).map(|_| Box::pin(in_turn())).collect();
     assert!(waiting.iter_mut().all(|one| one.as_mut().now_or_never().is_none()));
@@ -86,7 +86,7 @@ async fn waiter_within_a_response_may_evict_others() {
     let replies = Replies::default();
     let within = replies.clone();
     let frames = futures_util::stream::once(async move {
-        within.give_up_stalled();
+        within.drop_stalled();
         Ok::<_, Status>(Frame::data(Bytes::from_static(b"x")))
     });
     let mut body = replies.send(Body::new(http_body_util::StreamBody::new(frames)));
@@ -102,10 +102,10 @@ async fn unread_response_is_evicted_when_others_wait() {
     stalled.frame().await.unwrap().unwrap();
     for rest in replies.0.sending.lock().open.values().filter_map(Weak::upgrade) {
         let long_ago = STALL_MAX + Duration::from_secs(1);
-        rest.lock().moved = Instant::now().checked_sub(long_ago).unwrap();
+        rest.lock().last_read_at = Instant::now().checked_sub(long_ago).unwrap();
     }
     taken.frame().await.unwrap().unwrap();
-    replies.give_up_stalled();
+    replies.drop_stalled();
     assert_eq!(stalled.frame().await.unwrap().unwrap_err().code(), tonic::Code::Unavailable);
     taken.frame().await.unwrap().unwrap();
     assert!(taken.frame().await.is_none());

@@ -1,5 +1,6 @@
-//! Moves the figures on in time, and logs the top prefixes and clients when trouble begins. The
-//! remedy for a full store removes the keys, and a restart forgets the clients.
+//! Rotates the usage figures, and logs the top prefixes and clients when an alarm is raised or the
+//! store nears its quota. Later that evidence is gone: the remedy for a full store removes the
+//! keys, and a restart forgets the clients.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -15,25 +16,27 @@ use crate::accounts::SLICE;
 use crate::units::show_bytes;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// From this share of its quota on a store is nearly full, until it is below the second again.
+/// A store is nearly full from this share of its quota on, until it falls below
+/// `RELIEVED_PERCENT`.
 const NEARLY_FULL_PERCENT: u64 = 80;
 const RELIEVED_PERCENT: u64 = 70;
 const PREFIXES: u32 = 8;
 const CLIENTS: usize = 5;
 
-/// The troubles that are logged already.
+/// The conditions that hold now, and were logged when they began.
 #[derive(Default)]
-struct Troubles {
+struct LoggedConditions {
     has_alarm: bool,
     is_nearly_full: bool,
 }
 
-impl Troubles {
-    /// Returns the one that has just begun.
+impl LoggedConditions {
+    /// Returns the description of a condition that has just begun, if any.
     fn update(&mut self, facts: &Facts, quota: u64) -> Option<&'static str> {
         let percent = facts.db_size_in_use.saturating_mul(100).checked_div(quota).unwrap_or(0);
-        let least = if self.is_nearly_full { RELIEVED_PERCENT } else { NEARLY_FULL_PERCENT };
-        let now = Self { has_alarm: !facts.alarms.is_empty(), is_nearly_full: percent >= least };
+        let threshold = if self.is_nearly_full { RELIEVED_PERCENT } else { NEARLY_FULL_PERCENT };
+        let now =
+            Self { has_alarm: !facts.alarms.is_empty(), is_nearly_full: percent >= threshold };
         let before = std::mem::replace(self, now);
         if self.has_alarm && !before.has_alarm {
             return Some("the cluster has an alarm");
@@ -45,7 +48,7 @@ impl Troubles {
 impl UsageService {
     /// Runs as long as the member serves.
     pub(crate) async fn keep_evidence(&self) {
-        tokio::join!(self.end_slices(), self.log_troubles(), self.log_limits());
+        tokio::join!(self.end_slices(), self.log_new_conditions(), self.log_limits());
     }
 
     async fn end_slices(&self) {
@@ -83,19 +86,19 @@ impl UsageService {
         }
     }
 
-    async fn log_troubles(&self) {
-        let mut troubles = Troubles::default();
+    async fn log_new_conditions(&self) {
+        let mut logged = LoggedConditions::default();
         loop {
             sleep(CHECK_INTERVAL).await;
             let facts = self.context.core.newest_facts();
-            let trouble = troubles.update(&facts, self.context.metrics.quota_bytes(&facts));
-            if let Some(trouble) = trouble.filter(|_| !facts.is_fenced) {
-                self.log_heaviest(trouble).await;
+            let reason = logged.update(&facts, self.context.metrics.quota_bytes(&facts));
+            if let Some(reason) = reason.filter(|_| !facts.is_fenced) {
+                self.log_heaviest(reason).await;
             }
         }
     }
 
-    async fn log_heaviest(&self, trouble: &str) {
+    async fn log_heaviest(&self, reason: &str) {
         let request = PrefixesRequest { rows_max: PREFIXES, ..PrefixesRequest::default() };
         let Ok(usage) = self.list_prefixes(request).await else { return };
         let request = ClientsRequest { rows_max: ROWS_MAX as u32, seconds: 0 };
@@ -108,7 +111,7 @@ impl UsageService {
             quota = show_bytes(usage.quota_bytes),
             prefixes = prefixes.join("; "),
             clients = clients.join("; "),
-            "{trouble}, and these prefixes and clients use the store most; see `quorate ctl usage` \
+            "{reason}, and these prefixes and clients use the store most; see `quorate ctl usage` \
              and `quorate ctl clients`"
         );
     }

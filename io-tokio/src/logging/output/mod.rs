@@ -21,7 +21,7 @@ use serde::de::IgnoredAny;
 
 use super::rotation::{Rotator, file_at, folder_of, keep_access};
 use super::{LogOutput, Rotation};
-use crate::disk::budget::Claim;
+use crate::disk::budget::SpaceClaim;
 
 /// Pause after an output that does not block was full.
 const FULL_PAUSE: Duration = Duration::from_millis(10);
@@ -44,8 +44,8 @@ pub(super) struct Output {
     pub(super) on_failed_rotation: fn(io::Error),
     has_rotation_failed: bool,
     /// `None` until the budget has allowed a line in this file.
-    claim: Option<Claim>,
-    unfinished: Option<Unfinished>,
+    claim: Option<SpaceClaim>,
+    unfinished: Option<PartialLine>,
     /// Half lines that were found at the end of a file, and cut off.
     cut_lines: u64,
     /// The bytes that a simulated disk still takes.
@@ -54,7 +54,7 @@ pub(super) struct Output {
 }
 
 #[derive(Debug)]
-struct Unfinished {
+struct PartialLine {
     line: Vec<u8>,
     written: usize,
 }
@@ -114,7 +114,7 @@ impl Output {
         if let Some(unfinished) = &self.unfinished {
             let (written, result) = self.write_bytes(&unfinished.line[unfinished.written..]);
             let rest = self.unfinished.take().filter(|_| result.is_err());
-            self.unfinished = rest.map(|it| Unfinished { written: it.written + written, ..it });
+            self.unfinished = rest.map(|it| PartialLine { written: it.written + written, ..it });
             result?;
         }
         let (written, result) = self.write_bytes(line);
@@ -122,7 +122,7 @@ impl Output {
             return result;
         }
         self.bytes = self.bytes.map(|bytes| bytes + written as u64);
-        self.unfinished = result.is_err().then(|| Unfinished { line: line.to_vec(), written });
+        self.unfinished = result.is_err().then(|| PartialLine { line: line.to_vec(), written });
         Ok(())
     }
 
@@ -194,7 +194,7 @@ impl Output {
     fn ask_budget(&mut self, path: &Path, bytes: usize) -> io::Result<()> {
         let claim = match self.claim.take() {
             Some(claim) => claim,
-            None => Claim::begin(Work::LogLines, folder_of(&file_at(path)), 0)
+            None => SpaceClaim::begin(Work::LogLines, folder_of(&file_at(path)), 0)
                 .map_err(io::Error::other)?,
         };
         self.claim.insert(claim).ask(bytes).map_err(io::Error::other)

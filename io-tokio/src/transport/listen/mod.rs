@@ -34,7 +34,7 @@ use tonic::body::Body;
 use tracing::{error, warn};
 
 use super::IoThreads;
-use super::bind::{Accepting, Bound, BoxedIo};
+use super::bind::{AsyncListener, Bound, BoxedIo};
 use super::capacity::{
     CANCELLED_CALLS_MAX, CONNECTION_WINDOW_BYTES, CONNECTIONS_MAX, DESCRIPTORS_KEPT,
     HANDSHAKES_AT_ONCE_MAX, METADATA_BYTES_MAX, PEER_CONNECTIONS_MAX, RESET_CALLS_MAX,
@@ -46,12 +46,12 @@ use super::filtered_io::FilteredIo;
 use super::flush::deferred;
 use super::handshake::{KnownConnection, RemoteEnd, SILENCE_MAX};
 use super::input_end::SharedIo;
-use super::merge_small_frames::Merged;
+use super::merge_small_frames::MergingIo;
 use super::metadata_limit;
 use super::pending_connections::PendingConnections;
 use super::ping_limit::{ConnectionActivity, PREFACE_BYTES, Pings};
 use super::refusal_log::{HTTP1_PROXY_ADVICE, log_refusal};
-use super::upgrade::{Ending, Upgrade};
+use super::upgrade::{StoppableBody, Upgrade};
 use crate::logging::LastLogged;
 use crate::metrics::Traffic;
 use crate::when_woken::WhenWoken;
@@ -136,15 +136,15 @@ impl<S> Grpc for S where
 {
 }
 
-type Answering = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 /// Such a service, whatever its type.
 pub(crate) trait AnyGrpc {
-    fn begin(&self, request: Request<Incoming>) -> Answering;
+    fn begin(&self, request: Request<Incoming>) -> ResponseFuture;
 }
 
 impl<G: Grpc> AnyGrpc for G {
-    fn begin(&self, request: Request<Incoming>) -> Answering {
+    fn begin(&self, request: Request<Incoming>) -> ResponseFuture {
         Box::pin(self.call(request))
     }
 }
@@ -180,7 +180,7 @@ async fn answer_until(
     request: Request<Incoming>,
     stop: watch::Receiver<bool>,
 ) -> Result<Response<Body>, Infallible> {
-    Ok(port.answer(request).await.map(|body| Body::new(Ending::new(body, stop))))
+    Ok(port.answer(request).await.map(|body| Body::new(StoppableBody::new(body, stop))))
 }
 
 /// Whether an HTTP/2 request is a gRPC call. etcd checks this only under TLS: on its plain ports,
@@ -277,7 +277,7 @@ impl Connections {
         threads: &IoThreads,
     ) {
         let Bound { listener, address, policy } = bound;
-        let listener = match Accepting::new(listener) {
+        let listener = match AsyncListener::new(listener) {
             Ok(listener) => listener,
             Err(error) => return error!(address, %error, "cannot accept connections"),
         };
@@ -344,14 +344,14 @@ pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Socket for T {}
 
 /// How a connection ended.
-type Served = Result<(), Box<dyn std::error::Error + Send + Sync>>;
+type ConnectionResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
 /// Serves one connection without TLS to its end.
 pub(crate) async fn serve_plain(
     io: impl Socket,
     port: Arc<dyn Router>,
     stop: watch::Receiver<bool>,
-) -> Served {
+) -> ConnectionResult {
     serve_known(Box::new(io), BytesMut::new(), RemoteEnd::default(), port, stop).await
 }
 
@@ -362,7 +362,7 @@ async fn serve_known(
     other_side: RemoteEnd,
     port: Arc<dyn Router>,
     stop: watch::Receiver<bool>,
-) -> Served {
+) -> ConnectionResult {
     let mut stopped = stop.clone();
     let is_http2 = tokio::select! {
         biased;
@@ -381,7 +381,7 @@ fn serve_as(
     other_side: RemoteEnd,
     port: Arc<dyn Router>,
     stop: watch::Receiver<bool>,
-) -> BoxFuture<'static, Served> {
+) -> BoxFuture<'static, ConnectionResult> {
     match is_http2 {
         true => Box::pin(serve_http2(io, other_side, port, stop)),
         false if !port.options().has_http1 => Box::pin(ready(Ok(()))),
@@ -436,11 +436,11 @@ async fn serve_http2(
     other_side: RemoteEnd,
     port: Arc<dyn Router>,
     mut stop: watch::Receiver<bool>,
-) -> Served {
+) -> ConnectionResult {
     let activity = Arc::new(ConnectionActivity::default());
     let PortOptions { http2, traffic, .. } = port.options();
     let pings = http2.keepalive_min_time.map(|min| Pings::new(min, activity.clone()));
-    let io = Merged::new(io.for_http2(pings, other_side.address), PREFACE_BYTES);
+    let io = MergingIo::new(io.for_http2(pings, other_side.address), PREFACE_BYTES);
     let (io, turns) = deferred(io, traffic);
     let closing = turns.clone();
     let until = stop.clone();
@@ -454,7 +454,7 @@ async fn serve_http2(
         if !has_room {
             log_refusal(other_side.address, TOO_LARGE);
         }
-        let answering: Answering = match port.grpc() {
+        let answering: ResponseFuture = match port.grpc() {
             _ if !has_room => Box::pin(ready(Ok(too_large(is_grpc)))),
             Some(grpc) if is_grpc => number.enter(|| grpc.begin(request)),
             _ => Box::pin(answer_until(port.clone(), request, until.clone())),
@@ -518,7 +518,7 @@ async fn serve_http1(
     other_side: RemoteEnd,
     port: Arc<dyn Router>,
     mut stop: watch::Receiver<bool>,
-) -> Served {
+) -> ConnectionResult {
     let (exit, mut taken) = Upgrade::new();
     let (io, input_end, watching) = SharedIo::new(io);
     let until = stop.clone();

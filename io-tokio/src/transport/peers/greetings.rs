@@ -119,7 +119,7 @@ pub(crate) async fn take_greetings(
     connections: &Connections,
     threads: &IoThreads,
 ) {
-    let starting = Starting(Arc::clone(lifecycle));
+    let starting = GreetingForwarder(Arc::clone(lifecycle));
     let server = PeerServer::new(starting.clone());
     let budget = MessageBudget::for_greetings();
     let of_calls = budget.clone();
@@ -133,12 +133,12 @@ pub(crate) async fn take_greetings(
 
 /// Passes greetings on.
 #[derive(Clone)]
-struct Starting(Arc<SharedLifecycle>);
+struct GreetingForwarder(Arc<SharedLifecycle>);
 
 /// The peer port of a member that is starting.
 struct StartingPort<G> {
     grpc: G,
-    starting: Starting,
+    starting: GreetingForwarder,
     budget: MessageBudget,
 }
 
@@ -177,7 +177,7 @@ impl<G: Grpc> Router for StartingPort<G> {
 }
 
 #[tonic::async_trait]
-impl Peer for Starting {
+impl Peer for GreetingForwarder {
     async fn deliver(
         &self,
         request: Request<Streaming<Envelope>>,

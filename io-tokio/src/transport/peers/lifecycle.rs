@@ -41,17 +41,17 @@ impl SharedLifecycle {
         })
     }
 
-    /// From now on, the machine gets the facts of this core.
+    /// From now on, the state machine gets the facts of this core.
     pub(crate) fn follow(&self, core: CoreHandle) {
         let _ = self.core.set(core);
     }
 
-    /// The machine as it is, for the questions that come with each message.
+    /// The state machine as it is, for the questions that come with each message.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Lifecycle> {
         self.machine.lock()
     }
 
-    /// Uses the machine, with the newest facts and the time.
+    /// Uses the state machine, with the newest facts and the time.
     pub(crate) fn with<T>(&self, act: impl FnOnce(&mut Lifecycle, Time) -> T) -> T {
         let mut machine = self.lock();
         if let Some(core) = self.core.get() {
@@ -69,12 +69,12 @@ impl SharedLifecycle {
         outcome
     }
 
-    /// Brings the machine, and the streams, up to date with the facts.
+    /// Brings the state machine, and the streams, up to date with the facts.
     pub(crate) fn refresh(&self) {
         self.with(|_, _| ());
     }
 
-    /// The cluster as this machine sees it, in any phase.
+    /// The cluster as this state machine sees it, in any phase.
     pub(crate) fn status(&self, dialer: &Dialer) -> QuorateClusterStatus {
         self.with(Lifecycle::look_around);
         self.changed.notify_one();
@@ -102,8 +102,8 @@ impl SharedLifecycle {
 }
 
 impl Peers {
-    /// From now on, this machine decides who is reached where, and whose messages are taken. Only
-    /// the first call counts.
+    /// From now on, this state machine decides who is reached where, and whose messages are taken.
+    /// Only the first call counts.
     pub(crate) fn set_lifecycle(&self, lifecycle: &Arc<SharedLifecycle>) {
         let _ = self.context.lifecycle.set(Arc::clone(lifecycle));
         let _ = lifecycle.routes.set(Arc::downgrade(&self.routes));

@@ -146,7 +146,7 @@ pub struct MemberIdentity {
 pub struct PeerContext {
     identity: MemberIdentity,
     metrics: Arc<Metrics>,
-    ends: SetOnce<Attached>,
+    ends: SetOnce<OpenMemberParts>,
     /// Removed members, which get [`protocol::Reason::Removed`] as their only answer.
     removed: watch::Sender<BTreeSet<MemberId>>,
     /// Weak, because the streams that it keeps open hold this context.
@@ -171,7 +171,7 @@ pub struct PeerContext {
 }
 
 /// The parts that exist only once the member is open.
-struct Attached {
+struct OpenMemberParts {
     inbox: Arc<dyn Inbox>,
     snapshots: Arc<dyn Snapshots>,
 }
@@ -238,7 +238,7 @@ impl Peers {
     /// Sets the receiver of messages and reports, and the source of snapshots; returns the service
     /// that receives streams. Only the first call counts.
     pub fn attach(&self, inbox: Arc<dyn Inbox>, snapshots: Arc<dyn Snapshots>) -> Inbound {
-        let _ = self.context.ends.set(Attached { inbox, snapshots: snapshots.clone() });
+        let _ = self.context.ends.set(OpenMemberParts { inbox, snapshots: snapshots.clone() });
         Inbound::new(self.context.clone(), snapshots)
     }
 

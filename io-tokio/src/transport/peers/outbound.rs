@@ -49,12 +49,12 @@ pub(super) struct Outbound {
 
 /// A way to a member, in the protocol that it speaks.
 enum Connection {
-    Frames(upgrades::Wire, Version),
+    Frames(upgrades::UpgradedIo, Version),
     Grpc(Channel),
     Etcd,
 }
 
-enum End {
+enum StreamEnd {
     /// The peer is no longer a member.
     QueueClosed,
     /// No stream was opened.
@@ -105,15 +105,15 @@ impl Outbound {
             }
             let end = match connected {
                 Ok(connection) => self.send_all(connection, url, queue, &mut batch).await,
-                Err(error) => End::Unreached(error),
+                Err(error) => StreamEnd::Unreached(error),
             };
             match &end {
-                End::Broken(_) => {
+                StreamEnd::Broken(_) => {
                     let has_lasted = begun.elapsed() >= PAUSE_MIN;
                     pause = if has_lasted { PAUSE_AFTER_LOSS } else { PAUSE_MIN };
                     logged = None;
                 }
-                End::Refused(refused) if refused.reason() == Reason::Removed => {
+                StreamEnd::Refused(refused) if refused.reason() == Reason::Removed => {
                     self.context.with_inbox(|inbox| inbox.removed());
                 }
                 // Other failures would repeat: the pause keeps growing, and one line is enough.
@@ -137,23 +137,24 @@ impl Outbound {
     }
 
     /// Describes the end of an attempt for the log; `None` if the peer is no longer a member.
-    fn describe(&self, url: &str, end: End) -> Option<Failure> {
+    fn describe(&self, url: &str, end: StreamEnd) -> Option<Failure> {
         let to = self.to;
         let name = self.context.names.name_or_id(self.to);
-        let has_answered = matches!(end, End::Refused(_) | End::Unreached(DialError::Silent(_)));
+        let has_answered =
+            matches!(end, StreamEnd::Refused(_) | StreamEnd::Unreached(DialError::Silent(_)));
         // The port of a member that starts is open. It refuses streams, closes them, or is late.
         let fits_a_start = match &end {
-            End::Refused(refused) => refused.text == Reason::Starting.text(),
-            End::Unreached(DialError::Address(_) | DialError::Unreachable(_)) => false,
+            StreamEnd::Refused(refused) => refused.text == Reason::Starting.text(),
+            StreamEnd::Unreached(DialError::Address(_) | DialError::Unreachable(_)) => false,
             _ => true,
         };
         let (event, error) = match end {
-            End::QueueClosed => return None,
-            End::Unreached(error) => {
+            StreamEnd::QueueClosed => return None,
+            StreamEnd::Unreached(error) => {
                 (format!("cannot reach member {name} at {url}"), error.to_string())
             }
-            End::Broken(reason) => (format!("the connection to member {name} broke"), reason),
-            End::Refused(refused) => {
+            StreamEnd::Broken(reason) => (format!("the connection to member {name} broke"), reason),
+            StreamEnd::Refused(refused) => {
                 (format!("member {name} refused this member's messages"), refused.text)
             }
         };
@@ -189,7 +190,7 @@ impl Outbound {
         url: &str,
         queue: &mut mpsc::Receiver<PeerMessage>,
         batch: &mut Vec<PeerMessage>,
-    ) -> End {
+    ) -> StreamEnd {
         let local = self.context.identity.member;
         let network = &self.context.metrics.network;
         network.connected(local, self.to);
@@ -206,18 +207,18 @@ impl Outbound {
 
     async fn send_frames(
         &self,
-        wire: upgrades::Wire,
+        wire: upgrades::UpgradedIo,
         version: Version,
         queue: &mut mpsc::Receiver<PeerMessage>,
         batch: &mut Vec<PeerMessage>,
-    ) -> End {
+    ) -> StreamEnd {
         let (input, output) = tokio::io::split(wire);
         // A task of its own is not polled for each message that is sent. It ends with this set.
         let mut reading = JoinSet::new();
         reading.spawn(async move {
             let refusal = catch_task("peer stream", version.read_refusal(input)).await;
             let refusal = refusal.unwrap_or_else(|| Err("its reader panicked".to_owned()));
-            refusal.map_or_else(End::Broken, End::Refused)
+            refusal.map_or_else(StreamEnd::Broken, StreamEnd::Refused)
         });
         let mut writer = FrameWriter::new(output);
         let sending = async {
@@ -225,12 +226,12 @@ impl Outbound {
             loop {
                 match sent {
                     Ok(bytes) => self.sent.add(bytes as u64),
-                    Err(reason) => return End::Broken(reason),
+                    Err(reason) => return StreamEnd::Broken(reason),
                 }
                 if batch.is_empty()
                     && writer.beat_during(queue.recv_many(batch, ENVELOPE_MESSAGES_MAX)).await == 0
                 {
-                    return End::QueueClosed;
+                    return StreamEnd::QueueClosed;
                 }
                 sent = version.send_messages(&mut writer, self.envelope(batch)).await;
             }
@@ -248,18 +249,18 @@ impl Outbound {
         url: &str,
         queue: &mut mpsc::Receiver<PeerMessage>,
         batch: &mut Vec<PeerMessage>,
-    ) -> End {
+    ) -> StreamEnd {
         let context = &*self.context;
         let to = self.to;
         let class = self.class;
         let link = etcd::Link { context, to, class, sent: &self.sent };
         let begun = Instant::now();
         match link.run(url, queue, batch).await {
-            None => End::QueueClosed,
-            Some(end) if end.reason() == Reason::Removed => End::Refused(end),
+            None => StreamEnd::QueueClosed,
+            Some(end) if end.reason() == Reason::Removed => StreamEnd::Refused(end),
             // It was never really open.
-            Some(end) if begun.elapsed() < PAUSE_MAX => End::Refused(end),
-            Some(end) => End::Broken(end.text),
+            Some(end) if begun.elapsed() < PAUSE_MAX => StreamEnd::Refused(end),
+            Some(end) => StreamEnd::Broken(end.text),
         }
     }
 
@@ -280,7 +281,7 @@ impl Outbound {
         channel: Channel,
         queue: &mut mpsc::Receiver<PeerMessage>,
         batch: &mut Vec<PeerMessage>,
-    ) -> End {
+    ) -> StreamEnd {
         let (envelopes, sent) = mpsc::channel(ENVELOPES_AHEAD_MAX);
         let greeting = self.greeting();
         self.sent.add(greeting.encoded_len() as u64);
@@ -308,14 +309,14 @@ impl Outbound {
             tokio::select! {
                 biased;
                 answer = answer.as_mut() => return match answer {
-                    Ok(refused) => End::Refused(parse_v1_refusal(refused.into_inner())),
-                    Err(status) => End::Broken(match status.source() {
+                    Ok(refused) => StreamEnd::Refused(parse_v1_refusal(refused.into_inner())),
+                    Err(status) => StreamEnd::Broken(match status.source() {
                         Some(broken) => innermost(broken),
                         None => status.message().to_owned(),
                     }),
                 },
                 is_open = next => if !is_open {
-                    return End::QueueClosed;
+                    return StreamEnd::QueueClosed;
                 },
             }
         }

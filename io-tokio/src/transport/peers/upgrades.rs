@@ -43,8 +43,8 @@ pub(super) const GRPC: &str = "quorate-grpc/1";
 /// The time that a sender has to read its refusal.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) type Wire = TokioIo<Upgraded>;
-pub(super) type Frames = EnvelopeReader<ReadHalf<Wire>>;
+pub(super) type UpgradedIo = TokioIo<Upgraded>;
+pub(super) type Frames = EnvelopeReader<ReadHalf<UpgradedIo>>;
 
 /// Why a connection was not upgraded.
 pub(super) enum UpgradeError {
@@ -73,7 +73,7 @@ async fn dial(
     url: &Url,
     protocol: &'static str,
     mut headers: HeaderMap,
-) -> Result<Wire, UpgradeError> {
+) -> Result<UpgradedIo, UpgradeError> {
     let begun = Instant::now();
     let wire = dialer.wire(url, b"http/1.1").await.map_err(|error| match error {
         // A proxy for gRPC may offer only HTTP/2.
@@ -105,7 +105,7 @@ pub(super) async fn dial_frames(
     dialer: &Dialer,
     url: &Url,
     headers: HeaderMap,
-) -> Result<(Wire, Version), UpgradeError> {
+) -> Result<(UpgradedIo, Version), UpgradeError> {
     let version = match dial(dialer, url, Version::V2.name(), headers.clone()).await {
         Ok(wire) => return Ok((wire, Version::V2)),
         Err(UpgradeError::Declined(_)) => Version::V1,
@@ -167,7 +167,7 @@ async fn checked_channel(dialer: &Dialer, url: &str) -> Result<Channel, DialErro
 pub(super) fn accept<F: Future<Output = ()> + Send>(
     request: &mut Request<Incoming>,
     protocol: &'static str,
-    serve: impl FnOnce(HeaderMap, Wire) -> F + Send + 'static,
+    serve: impl FnOnce(HeaderMap, UpgradedIo) -> F + Send + 'static,
 ) -> Option<Response<Body>> {
     (request.uri().path() == PATH && has_protocol(request.headers(), protocol)).then_some(())?;
     let exit = request.extensions_mut().remove::<Upgrade>()?;
@@ -199,7 +199,7 @@ pub(super) fn accept_frames<F: Future<Output = Refused> + Send>(
 }
 
 async fn receive<F: Future<Output = Refused>>(
-    wire: Wire,
+    wire: UpgradedIo,
     version: Version,
     budget: MessageBudget,
     listen: impl FnOnce(Envelope, Frames) -> F,

@@ -34,11 +34,11 @@ use rpds::RedBlackTreeMapSync;
 
 pub(super) use file::{SegmentFile, SegmentFolder};
 pub(in crate::disk) use index::PackedKey;
-pub(super) use writer::Appended;
+pub(super) use writer::AppendedBlocks;
 pub(in crate::disk) use writer::SegmentWriter;
 
 use super::record_cache::RecordCache;
-use crate::overlay::Visit;
+use crate::overlay::RowVisitor;
 use index::Index;
 use writer::BLOCK_BYTES_MAX;
 
@@ -264,7 +264,7 @@ impl Segments {
         &self,
         from: &[u8],
         until: &[u8],
-        visit: Visit<'_>,
+        visit: RowVisitor<'_>,
     ) -> Result<(), StorageFault> {
         for segment in self.floor(from).map(|(_, it)| it).into_iter().chain(self.after(from)) {
             let all = segment.index.record_count();

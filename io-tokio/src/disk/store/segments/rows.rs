@@ -15,7 +15,7 @@ use fjall::{Keyspace, OwnedWriteBatch};
 use quorate_core::error::StorageFault;
 
 use super::index::Index;
-use super::{Appended, Segment, SegmentFile, SegmentFolder, Segments};
+use super::{AppendedBlocks, Segment, SegmentFile, SegmentFolder, Segments};
 use crate::disk::fault;
 
 const PREFIX: &[u8] = b"segment/";
@@ -88,7 +88,7 @@ impl Segments {
     /// Lists blocks, here and in `batch`.
     pub(in crate::disk::store) fn append(
         &mut self,
-        Appended { file, index, first_block }: Appended,
+        AppendedBlocks { file, index, first_block }: AppendedBlocks,
         batch: &mut OwnedWriteBatch,
         rows: &Keyspace,
     ) {

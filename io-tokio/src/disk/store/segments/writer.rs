@@ -20,14 +20,14 @@ const PLAIN_BLOCK_BYTES_MAX: usize = 8 << 10;
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// Durable blocks that the store does not list yet.
-pub(in crate::disk) struct Appended {
+pub(in crate::disk) struct AppendedBlocks {
     pub(super) file: Arc<SegmentFile>,
     /// The segment's whole index.
     pub(super) index: Index,
     pub(super) first_block: usize,
 }
 
-impl Appended {
+impl AppendedBlocks {
     /// The keys of all records in the segment.
     pub(in crate::disk) fn keys(&self) -> impl Iterator<Item = PackedKey> {
         (0..self.index.record_count()).map(|record| self.index.key(record))
@@ -38,7 +38,7 @@ impl Appended {
 pub(in crate::disk) struct SegmentWriter {
     folder: Arc<SegmentFolder>,
     open: Option<OpenSegment>,
-    appended: Vec<Appended>,
+    appended: Vec<AppendedBlocks>,
     compression: Compression,
 }
 
@@ -48,8 +48,8 @@ struct OpenSegment {
     index: Index,
     /// The values of the next block.
     values: Vec<u8>,
-    /// Number of blocks that were handed out as [`Appended`].
-    blocks_told: usize,
+    /// Number of blocks that were handed out as [`AppendedBlocks`].
+    blocks_reported: usize,
     synced_bytes: u64,
 }
 
@@ -72,8 +72,15 @@ impl SegmentWriter {
             Some(open) => open,
             none => {
                 let (file, output) = self.folder.create()?;
-                let (index, values, blocks_told, synced_bytes) = Default::default();
-                none.insert(OpenSegment { file, output, index, values, blocks_told, synced_bytes })
+                let (index, values, blocks_reported, synced_bytes) = Default::default();
+                none.insert(OpenSegment {
+                    file,
+                    output,
+                    index,
+                    values,
+                    blocks_reported,
+                    synced_bytes,
+                })
             }
         };
         let pushed = open.push(key, value, &mut self.compression);
@@ -81,8 +88,9 @@ impl SegmentWriter {
     }
 
     /// Makes all records durable, and returns what was added since the last call.
-    pub(in crate::disk) fn sync(&mut self) -> Result<Vec<Appended>, StorageFault> {
+    pub(in crate::disk) fn sync(&mut self) -> Result<Vec<AppendedBlocks>, StorageFault> {
         self.sync_open()?;
+        // Block 0 means a new file, whose name is durable only after a sync of the folder.
         if self.appended.iter().any(|appended| appended.first_block == 0) {
             sync_folder(&self.folder.path)?;
         }
@@ -102,10 +110,10 @@ impl SegmentWriter {
         let written = open.write_block(&mut self.compression);
         written.map_err(|e| fault("cannot write to", &open.file.path(), &e))?;
         open.sync().map_err(|e| fault("cannot sync", &open.file.path(), &e))?;
-        let first_block = std::mem::replace(&mut open.blocks_told, open.index.block_count());
+        let first_block = std::mem::replace(&mut open.blocks_reported, open.index.block_count());
         let file = Arc::clone(&open.file);
         let index = open.index.clone();
-        self.appended.push(Appended { file, index, first_block });
+        self.appended.push(AppendedBlocks { file, index, first_block });
         Ok(())
     }
 }

@@ -39,14 +39,14 @@ const ANSWER_MAX: Duration = Duration::from_secs(7);
 /// Largest answer: a lease can have many keys.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-type Waiting = BTreeMap<u64, oneshot::Sender<Outcome>>;
+type Waiters = BTreeMap<u64, oneshot::Sender<Outcome>>;
 
 /// Requests of etcd followers that wait for this member's core.
 #[derive(Debug, Default)]
-pub(in super::super) struct Questions(Mutex<(u64, Waiting)>);
+pub(in super::super) struct Questions(Mutex<(u64, Waiters)>);
 
 impl Questions {
-    fn lock(&self) -> MutexGuard<'_, (u64, Waiting)> {
+    fn lock(&self) -> MutexGuard<'_, (u64, Waiters)> {
         self.0.lock()
     }
 

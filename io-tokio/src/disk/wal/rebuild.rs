@@ -7,7 +7,8 @@
 //!
 //! An entry replaces the one at its index and all after it. A marker is the metadata of a snapshot.
 //! If the log holds the marker's entry, the marker only notes what is stored. If not, a snapshot
-//! was installed there, and the log starts over.
+//! was installed there, and the log *starts over*: it drops all entries, and goes on after the
+//! marker.
 
 use std::collections::VecDeque;
 
@@ -16,7 +17,7 @@ use quorate_core::ids::LogIndex;
 use quorate_core::storage::{Entry, HardState, LogContents, SnapshotMetadata};
 
 /// The log, as far as its records were read.
-pub(super) struct Fold {
+pub(super) struct LogBuilder {
     /// The position of the store. Markers up to it only note what is stored.
     stored: SnapshotMetadata,
     /// Newest marker not after `stored`.
@@ -25,13 +26,13 @@ pub(super) struct Fold {
     base: Option<LogIndex>,
     /// Whether an entry was read. Before that, a marker may be far behind the next entry: the
     /// entries between them were in segments that are removed.
-    has_begun: bool,
+    has_read_entry: bool,
     entries: VecDeque<Entry>,
     pub(super) hard_state: HardState,
 }
 
 /// The log after all records were read.
-pub(super) struct Folded {
+pub(super) struct RebuiltLog {
     pub(super) contents: LogContents,
     /// Whether the log does not match the store, and must start over behind it.
     pub(super) starts_over: bool,
@@ -46,13 +47,13 @@ pub(super) enum Gap {
     Log(String),
 }
 
-impl Fold {
+impl LogBuilder {
     pub(super) fn new(stored: &SnapshotMetadata) -> Self {
         Self {
             stored: stored.clone(),
             snapshot: None,
             base: None,
-            has_begun: false,
+            has_read_entry: false,
             entries: VecDeque::new(),
             hard_state: HardState::default(),
         }
@@ -64,20 +65,22 @@ impl Fold {
     }
 
     /// Adds an entry. Fails if it leaves a gap.
-    pub(super) fn entry(&mut self, entry: Entry) -> Result<(), &'static str> {
+    pub(super) fn add_entry(&mut self, entry: Entry) -> Result<(), &'static str> {
         if entry.index.get() == 0 {
             return Err("an entry has no index");
         }
         if self.last().is_some_and(|last| entry.index > last.next()) {
-            if self.has_begun {
+            if self.has_read_entry {
                 return Err("an entry is missing before this one");
             }
             self.base = Some(LogIndex(entry.index.get() - 1));
         }
-        self.has_begun = true;
+        self.has_read_entry = true;
         if self.base.is_some_and(|base| entry.index <= base) {
             return Ok(());
         }
+        // The file is only appended to. So where a new leader overwrote a conflicting suffix, the
+        // old entries are still in it, before the new ones.
         while self.entries.back().is_some_and(|last| last.index >= entry.index) {
             self.entries.pop_back();
         }
@@ -87,21 +90,23 @@ impl Fold {
     }
 
     /// Adds a marker.
-    pub(super) fn snapshot(&mut self, snapshot: SnapshotMetadata) {
+    pub(super) fn add_marker(&mut self, snapshot: SnapshotMetadata) {
         if self.base.is_some_and(|base| snapshot.index < base) {
             return;
         }
-        let is_behind = snapshot.index <= self.stored.index;
-        let is_held =
+        let is_stored = snapshot.index <= self.stored.index;
+        let is_in_log =
             self.entry_at(snapshot.index).is_some_and(|entry| entry.term == snapshot.term);
-        if is_held && is_behind {
+        // Entries up to a marker may go only if the store has them. If the log holds the entry of a
+        // marker beyond the store, the entries stay, and are applied again.
+        if is_in_log && is_stored {
             self.entries.retain(|entry| entry.index > snapshot.index);
             self.base = Some(snapshot.index);
-        } else if !is_held && self.base != Some(snapshot.index) {
+        } else if !is_in_log && self.base != Some(snapshot.index) {
             self.entries.clear();
             self.base = Some(snapshot.index);
         }
-        if is_behind {
+        if is_stored {
             self.snapshot = Some(snapshot);
         }
     }
@@ -118,30 +123,35 @@ impl Fold {
     }
 
     /// Returns the log. Fails if log and store do not fit together.
-    pub(super) fn finish(mut self) -> Result<Folded, Gap> {
+    pub(super) fn finish(mut self) -> Result<RebuiltLog, Gap> {
         let stored = self.stored.clone();
         let base = self.base.unwrap_or_default();
         let last = self.last().unwrap_or_default();
-        if last < stored.index || self.parts_from(&stored, base) {
+        // A snapshot is installed in the store first, and in the log afterwards. A crash in between
+        // leaves a log that ends before the store or conflicts with it. The store's state is
+        // committed, so it wins.
+        if last < stored.index || self.conflicts_with(&stored, base) {
             let contents = self.contents(stored, Vec::new());
-            return Ok(Folded { contents, starts_over: true });
+            return Ok(RebuiltLog { contents, starts_over: true });
         }
         let snapshot = match self.snapshot.take() {
             Some(snapshot) if snapshot.index == base => snapshot,
             _ if base <= stored.index => stored,
-            _ => return Err(Gap::Store(behind(base, stored.index))),
+            _ => return Err(Gap::Store(describe_store_gap(base, stored.index))),
         };
         let entries: Vec<_> = self.entries.drain(..).filter(|e| e.index > snapshot.index).collect();
         let contents = self.contents(snapshot, entries);
+        // A hard state is written after the entries that it commits, so a crash cannot explain
+        // this.
         if contents.hard_state.commit > last.max(contents.metadata.index) {
-            return Err(Gap::Log(missing(contents.hard_state.commit, last)));
+            return Err(Gap::Log(describe_log_gap(contents.hard_state.commit, last)));
         }
-        Ok(Folded { contents, starts_over: false })
+        Ok(RebuiltLog { contents, starts_over: false })
     }
 
     /// Whether the log has another entry at the stored index than the store: a snapshot replaced
     /// the store, but the log did not start over yet.
-    fn parts_from(&self, stored: &SnapshotMetadata, base: LogIndex) -> bool {
+    fn conflicts_with(&self, stored: &SnapshotMetadata, base: LogIndex) -> bool {
         match self.entry_at(stored.index) {
             Some(entry) => entry.term != stored.term,
             None => {
@@ -168,14 +178,14 @@ impl Fold {
     }
 }
 
-fn behind(base: LogIndex, stored: LogIndex) -> String {
+fn describe_store_gap(base: LogIndex, stored: LogIndex) -> String {
     format!(
         "the store holds everything up to entry {stored}, but the log begins after entry {base}: \
          the store has lost data"
     )
 }
 
-fn missing(commit: LogIndex, last: LogIndex) -> String {
+fn describe_log_gap(commit: LogIndex, last: LogIndex) -> String {
     format!("the log knows that entry {commit} was committed, but ends at entry {last}")
 }
 

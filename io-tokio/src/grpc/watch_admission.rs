@@ -1,7 +1,9 @@
 //! Counts and limits the watches of one stream.
 //!
-//! Clients match the answers to their creations by order. So the core answers a creation that a
-//! limit refuses, too, and the limit's words replace its reason here.
+//! A *creation* is a `WatchCreateRequest`. Clients match the responses to their creations by order,
+//! so a creation that a limit rejects must not be answered ahead of earlier ones. It goes to the
+//! core like any other, marked as refused, and the limit's error text is put into the core's
+//! response here.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +17,9 @@ use tokio::sync::mpsc;
 use tonic::{Code, Status};
 
 use super::admission::Admission;
-use super::audit::Audited;
+use super::audit::AuditGuard;
+use super::call_context::CallResponse as _;
 use super::origin::Origin;
-use super::visit::Outcome as _;
 use super::{Credentials, ServiceContext};
 use crate::accounts::{Accounts, CallFigures};
 
@@ -27,62 +29,62 @@ const CREATIONS_MAX: usize = 8_192;
 pub(super) const NO_WATCH: i64 = -1;
 
 /// A creation that waits for its answer.
-struct Creation {
+struct PendingCreation {
     origin: Origin,
     admission: Result<Option<Box<Admission>>, Box<Status>>,
-    audited: Option<Audited>,
+    audited: Option<AuditGuard>,
 }
 
-/// The side that sees the client's requests.
-pub(super) struct Creations {
+/// The request side of a stream: asks the limiter about each creation.
+pub(super) struct WatchAdmitter {
     origin: Origin,
-    waiting: mpsc::Sender<Box<Creation>>,
+    waiting: mpsc::Sender<Box<PendingCreation>>,
 }
 
-/// The side that sees the responses.
+/// The response side of a stream: counts each watch against its limits until it ends.
 pub(super) struct OpenWatches {
     origin: Origin,
-    waiting: mpsc::Receiver<Box<Creation>>,
+    waiting: mpsc::Receiver<Box<PendingCreation>>,
     admissions: BTreeMap<i64, Box<Admission>>,
 }
 
-pub(super) fn begin(origin: Origin) -> (Creations, OpenWatches) {
+pub(super) fn begin(origin: Origin) -> (WatchAdmitter, OpenWatches) {
     let (sender, waiting) = mpsc::channel(CREATIONS_MAX);
-    let creations = Creations { origin: origin.clone(), waiting: sender };
-    (creations, OpenWatches { origin, waiting, admissions: BTreeMap::new() })
+    let admitter = WatchAdmitter { origin: origin.clone(), waiting: sender };
+    (admitter, OpenWatches { origin, waiting, admissions: BTreeMap::new() })
 }
 
-impl Creations {
-    /// Returns the user with which the core gets the request: none, if a limit refuses it. The
-    /// later messages of the stream wait meanwhile.
+impl WatchAdmitter {
+    /// Returns the user to pass to the core with the request, or a refusal if a limit rejects it.
+    /// Later messages of the stream wait meanwhile.
     pub(super) async fn admit(
         &self,
         context: &ServiceContext,
         credentials: &Credentials,
         create: &pb::WatchCreateRequest,
     ) -> Result<AuthInfo, Refusal> {
-        let place = self.waiting.reserve().await.map_err(|_| Refusal::WatchCanceled)?;
+        let slot = self.waiting.reserve().await.map_err(|_| Refusal::WatchCanceled)?;
         let mut who = context.identify_stream(credentials).await;
         let user = credentials.sender(who.clone().unwrap_or_default());
         let origin = Origin { user, ..self.origin.clone() };
-        let mut visit = context.visit_of(origin.clone(), "Watch");
-        visit.demand = Demand::of_watch(create);
-        let decision = visit.ask_limits(None, create.encoded_len());
-        let passed = context.pass_limits(&mut visit, decision).await;
-        let audited = visit.audited.take();
-        let admission = passed.map(|()| visit.admission.take());
-        drop(visit);
+        let mut call = context.new_call_context(origin.clone(), "Watch");
+        call.demand = Demand::of_watch(create);
+        let decision = call.ask_limiter(None, create.encoded_len());
+        let passed = context.complete_admission(&mut call, decision).await;
+        let audited = call.audited.take();
+        let admission = passed.map(|()| call.admission.take());
+        drop(call);
         match &admission {
-            Err(turned_down) => {
-                tokio::time::sleep(turned_down.delay).await;
+            Err(rejection) => {
+                tokio::time::sleep(rejection.delay).await;
                 who = Err(Refusal::RequestTooManyRequests);
             }
-            // Its user is checked as of now.
+            // The token may have become invalid during the wait.
             Ok(Some(it)) if it.has_waited() => who = context.identify_stream(credentials).await,
             Ok(_) => {}
         }
-        let admission = admission.map_err(|turned_down| Box::new(turned_down.status));
-        place.send(Box::new(Creation { origin, admission, audited }));
+        let admission = admission.map_err(|rejection| Box::new(rejection.status));
+        slot.send(Box::new(PendingCreation { origin, admission, audited }));
         who
     }
 }
@@ -103,9 +105,13 @@ impl OpenWatches {
 
     fn handle_created(&mut self, accounts: &Accounts, frame: &mut pb::WatchResponse) {
         let Ok(creation) = self.waiting.try_recv() else { return };
-        let Creation { origin, admission, audited } = *creation;
+        let PendingCreation { origin, admission, audited } = *creation;
         if let Some(audited) = audited {
-            audited.end(if frame.canceled { Err(&frame.cancel_reason) } else { Ok(frame.done()) });
+            audited.end(if frame.canceled {
+                Err(&frame.cancel_reason)
+            } else {
+                Ok(frame.success())
+            });
         }
         match admission {
             Err(status) => frame.cancel_reason = status.message().to_owned(),

@@ -15,7 +15,7 @@ use quorate_core::error::StorageFault;
 use tracing::{info, warn};
 
 use super::Observer;
-use super::messages::Done;
+use super::messages::DefragmentReply;
 use crate::background;
 use crate::disk::budget::now;
 use crate::disk::{CompactionPriority, Defragment, Size, StateWrite};
@@ -26,25 +26,26 @@ const RELEASES: [Duration; 4] =
 /// The thread's niceness. On a busy machine it still makes progress.
 const NICENESS: i32 = 3;
 
+/// Starts defragmentations, and answers the clients that wait for them.
 #[derive(Default)]
-pub(super) struct Sweep {
-    under_way: Option<JoinHandle<Result<(), StorageFault>>>,
+pub(super) struct Defragmenter {
+    running: Option<JoinHandle<Result<(), StorageFault>>>,
     /// The clients that asked for the present run.
-    callers: Vec<Done>,
+    callers: Vec<DefragmentReply>,
     /// The clients that asked since it began.
-    next_callers: Vec<Done>,
+    next_callers: Vec<DefragmentReply>,
     /// Answers that wait for the store's new size.
-    ended: Vec<(Done, Result<(), StorageFault>)>,
+    ended: Vec<(DefragmentReply, Result<(), StorageFault>)>,
     schedule: DefragmentationSchedule,
     /// Times at which replaced files are released.
     releases: VecDeque<Instant>,
 }
 
-impl Sweep {
+impl Defragmenter {
     /// Takes a client's request.
-    pub(super) fn ask(
+    pub(super) fn request(
         &mut self,
-        done: Done,
+        done: DefragmentReply,
         observer: &Arc<dyn Observer>,
         store: &mut dyn StateWrite,
     ) {
@@ -71,8 +72,8 @@ impl Sweep {
     }
 
     fn serve_callers(&mut self, observer: &Arc<dyn Observer>, store: &mut dyn StateWrite) {
-        self.look_after();
-        if self.under_way.is_none() && !self.next_callers.is_empty() {
+        self.join_if_finished();
+        if self.running.is_none() && !self.next_callers.is_empty() {
             self.schedule.on_requested();
             self.begin(observer, CompactionPriority::GivesWay, store.defragment());
         }
@@ -99,7 +100,7 @@ impl Sweep {
         };
         self.callers = std::mem::take(&mut self.next_callers);
         match background::start("sweep", NICENESS, body) {
-            Ok(thread) => self.under_way = Some(thread),
+            Ok(thread) => self.running = Some(thread),
             Err(error) => {
                 warn!(%error, "failed to defragment");
                 self.end(Err(StorageFault::new(error.to_string())));
@@ -114,14 +115,16 @@ impl Sweep {
 
     /// Answers clients, once replaced files no longer count in the store's reported size.
     pub(super) fn answer(&mut self) {
+        // The list is full from the end of a run until the first release, which also reports the
+        // size.
         if self.releases.len() < RELEASES.len() {
             self.ended.drain(..).for_each(|(caller, end)| _ = caller.send(end));
         }
     }
 
     /// Finishes a run whose thread has ended.
-    fn look_after(&mut self) {
-        if let Some(thread) = self.under_way.take_if(|thread| thread.is_finished()) {
+    fn join_if_finished(&mut self) {
+        if let Some(thread) = self.running.take_if(|thread| thread.is_finished()) {
             let panicked = |_| Err(StorageFault::new("a defragmentation panicked"));
             self.end(thread.join().unwrap_or_else(panicked));
             let now = Instant::now();
@@ -136,7 +139,7 @@ impl Sweep {
 
     /// Whether a run is replacing files.
     pub(super) fn is_running(&self) -> bool {
-        self.under_way.is_some()
+        self.running.is_some()
     }
 
     /// Whether the store should check again soon.

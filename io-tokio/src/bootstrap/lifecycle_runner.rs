@@ -2,6 +2,8 @@
 //! member runs: it finds out whether the member has lost its data, and whether its peers share its
 //! history.
 //!
+//! The *record* is the file that identifies this member's data directory and those of its peers.
+//!
 //! Corresponds to nothing in etcd, which refuses such a start or forgets what it acknowledged.
 
 use std::sync::Arc;
@@ -30,30 +32,32 @@ use crate::transport::peers::{MemberIdentity, Peers, SharedLifecycle};
 /// Time between two attempts to write the directory's record.
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Each time this member finds that it has no data.
-pub(crate) type Losses = watch::Receiver<Option<Loss>>;
+/// Changes each time the replica finds that this member has lost its data.
+pub(crate) type LossReceiver = watch::Receiver<Option<Loss>>;
 
-/// The check has found that this member must not serve any more.
-pub(crate) struct Diverged {
+/// Why this member must not serve any more.
+pub(crate) struct ShutdownReason {
     /// The cause and the remedy, for the operator.
     pub(crate) advice: String,
     /// Whether the member must not start again either.
     pub(crate) is_lasting: bool,
 }
 
-/// The other members, as far as this one knows them.
-pub struct Others {
+/// Runs the core's `Lifecycle` for a member that is open.
+pub struct LifecycleRunner {
     pub(crate) own: MemberIdentity,
     own_urls: Vec<Url>,
+    /// The peers that this member knew when it started.
     known: Vec<Peer>,
+    /// The peers to ask: those in `known`, or else those that the flags name.
     listed: Vec<Peer>,
     dialer: Dialer,
     peers: Arc<Peers>,
     pub(crate) first_log: FirstLog,
 }
 
-impl Others {
-    /// The members that this one knew when it started, or those that the flags name.
+impl LifecycleRunner {
+    /// `known` are the peers that this member knew when it started.
     pub(crate) fn of(
         settings: &Settings,
         known: &[Peer],
@@ -71,8 +75,8 @@ impl Others {
         Self { own, own_urls, known, listed, dialer, peers, first_log }
     }
 
-    /// Tells the machine that its member opens with this log. Returns its task, and the inputs that
-    /// the replica needs before its first turn.
+    /// Tells the state machine that its member opens with this log. Returns its task, and the
+    /// inputs that the replica needs before its first turn.
     pub(crate) fn open(
         &self,
         lifecycle: &Arc<SharedLifecycle>,
@@ -88,26 +92,26 @@ impl Others {
             match output {
                 Output::Record(identity) => match file.write(&identity) {
                     Ok(()) => lifecycle.handle(Input::Recorded),
-                    Err(_) => task.pending.push(record(file, identity).boxed()),
+                    Err(_) => task.pending.push(write_record(file, identity).boxed()),
                 },
                 Output::ToReplica(input) => inputs.push(input),
                 other => unreachable!("only a turn leads to the output {other:?}"),
             }
         }
-        // The streams open now, and greet with the record.
+        // The peer streams open only now, because their greetings contain the record.
         self.peers.names().learn(self.known.iter().map(|it| (it.id, &*it.name, &*it.peer_urls)));
         self.peers.set_lifecycle(lifecycle);
         lifecycle.refresh();
         (task, inputs)
     }
 
-    /// Runs the machine until it stops the member.
+    /// Runs the state machine until it stops the member.
     pub(crate) async fn run(
         self,
         mut task: LifecycleTask,
-        mut losses: Losses,
+        mut losses: LossReceiver,
         core: CoreHandle,
-    ) -> Diverged {
+    ) -> ShutdownReason {
         task.lifecycle.follow(core.clone());
         let mut input = None;
         loop {
@@ -115,7 +119,8 @@ impl Others {
             while let Some(output) = task.poll_output() {
                 match output {
                     Output::Record(identity) => {
-                        task.pending.push(record(self.first_log.identity(), identity).boxed());
+                        task.pending
+                            .push(write_record(self.first_log.identity(), identity).boxed());
                     }
                     Output::ToReplica(input) => core.send_to_replica(input),
                     Output::Step(step) => core.send_to_state(StateInput::Autopilot(step)),
@@ -123,7 +128,7 @@ impl Others {
                     Output::DataLost { leader, silent } => self.log_loss(leader, &silent),
                     Output::Stop { advice, is_lasting } => {
                         core.close_clients();
-                        return Diverged { advice, is_lasting };
+                        return ShutdownReason { advice, is_lasting };
                     }
                     Output::Ask(_)
                     | Output::AskProfile { .. }
@@ -148,7 +153,7 @@ impl Others {
         }
     }
 
-    /// A member without data knows no names for its log lines.
+    /// Takes the names of members from a peer's answer: a member without data has none to log.
     fn learn_names(&self, Answer { cluster, members, .. }: &Answer) {
         let unnamed =
             members.iter().filter(|it| self.peers.names().name(MemberId(it.id)).is_empty());
@@ -196,7 +201,7 @@ impl Others {
 }
 
 /// Writes the record, however many attempts that takes.
-async fn record(file: IdentityFile, identity: Identity) -> Input {
+async fn write_record(file: IdentityFile, identity: Identity) -> Input {
     let mut has_warned = false;
     loop {
         let file = file.clone();
