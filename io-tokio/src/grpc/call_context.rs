@@ -35,7 +35,7 @@ use super::trace::{CallSummary, Trace};
 use super::{Answer, Credentials, ServiceContext};
 use crate::accounts::{CallFigures, shorten};
 use crate::driver::CoreHandle;
-use crate::status::{code_and_text, refusal_of};
+use crate::status::{parse_refusal, refusal_of};
 
 /// A response from which the audit log takes the result of a call.
 pub(super) trait CallResponse: Message {
@@ -269,8 +269,8 @@ impl CallContext {
     }
 
     pub(super) fn end_login(mut self, answer: &Answer<pb::AuthenticateResponse>) {
-        let texts = [Refusal::AuthFailed, Refusal::NoPasswordUser].map(|it| code_and_text(it).1);
-        let has_failed = answer.as_ref().is_err_and(|status| texts.contains(&status.message()));
+        let refusal = answer.as_ref().err().and_then(|status| parse_refusal(status.message()));
+        let has_failed = matches!(refusal, Some(Refusal::AuthFailed | Refusal::NoPasswordUser));
         self.load.failed_logins = u64::from(has_failed);
         self.end(answer);
     }

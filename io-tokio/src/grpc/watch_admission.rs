@@ -22,6 +22,7 @@ use super::call_context::CallResponse as _;
 use super::origin::Origin;
 use super::{Credentials, ServiceContext};
 use crate::accounts::{Accounts, CallFigures};
+use crate::status::parse_cancel_reason;
 
 /// With so many unanswered creations, a stream is not read until its client reads.
 const CREATIONS_MAX: usize = 8_192;
@@ -120,7 +121,7 @@ impl OpenWatches {
                 let load = Load { refusals: 1, ..<_>::default() };
                 let refusal = &frame.cancel_reason;
                 accounts.count(&origin, &CallFigures { load, refusal, ..CallFigures::default() });
-                let is_denied = refusal.contains("PermissionDenied");
+                let is_denied = parse_cancel_reason(refusal) == Some(Refusal::PermissionDenied);
                 let code = if is_denied { Code::PermissionDenied } else { Code::InvalidArgument };
                 accounts.log.refusal(&origin, "Watch", &[], &Status::new(code, refusal));
             }
