@@ -87,8 +87,8 @@ impl PageError {
 impl Client {
     /// Returns this client for each of its endpoints.
     pub fn each(&self) -> Vec<Self> {
-        let places = self.places.iter().cloned();
-        places.map(|place| Self { places: vec![place], ..self.among(&[]) }).collect()
+        let places = self.endpoints.iter().cloned();
+        places.map(|place| Self { endpoints: vec![place], ..self.among(&[]) }).collect()
     }
 
     /// The fingerprints of its secret file; empty if it has none.
@@ -98,7 +98,7 @@ impl Client {
 
     /// Sends a command to the cluster's page of the first endpoint.
     pub async fn cluster_page(&self, command: &str) -> Result<QuorateClusterStatus, PageError> {
-        let url = Url::parse(&self.places[0].url);
+        let url = Url::parse(&self.endpoints[0].url);
         let url = url.map_err(|error| PageError::Unreachable(error.to_string()))?;
         let token = self.token.load_full();
         let token = token.as_deref().map(MetadataValue::as_encoded_bytes);
@@ -132,7 +132,7 @@ impl Client {
 
     /// The URLs of its valid endpoints.
     pub fn urls(&self) -> Vec<Url> {
-        self.places.iter().filter_map(|place| Url::parse(&place.url).ok()).collect()
+        self.endpoints.iter().filter_map(|place| Url::parse(&place.url).ok()).collect()
     }
 
     /// The dialer with its TLS settings.
@@ -149,7 +149,7 @@ impl Client {
     /// Moves on to the next endpoint, if a call on this connection failed because of its member.
     /// Returns whether the call was not executed, and may succeed on the next connection.
     pub fn handle_failure(&self, connection: &Connection, status: &Status) -> bool {
-        self.move_on(connection.serial, status)
+        self.fail_over(connection.serial, status)
     }
 }
 

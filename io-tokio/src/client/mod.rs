@@ -274,7 +274,7 @@ impl Limits {
 pub struct Client {
     limits: Limits,
     connector: Connector,
-    places: Vec<Endpoint>,
+    endpoints: Vec<Endpoint>,
     rotation: Rotation,
     /// Whether unreachable endpoints are not logged.
     is_quiet: bool,
@@ -302,21 +302,21 @@ impl Client {
         identity: Option<ClientIdentity>,
         limits: Limits,
     ) -> Result<Self, OpenError> {
-        let places = connector.places(endpoints);
-        if places.is_empty() {
+        let endpoints = connector.places(endpoints);
+        if endpoints.is_empty() {
             return Err(OpenError::NoEndpoints);
         }
         let client = Self {
             limits,
             connector,
-            places,
+            endpoints,
             rotation: Rotation::default(),
             is_quiet: false,
             identity,
             token: Arc::default(),
         };
         if let Some(ClientIdentity::Token(token)) = &client.identity {
-            client.keep_token(token)?;
+            client.store_token(token)?;
         }
         Ok(client)
     }
@@ -331,7 +331,7 @@ impl Client {
         Self {
             limits: self.limits,
             connector: self.connector.clone(),
-            places: self.connector.places(endpoints),
+            endpoints: self.connector.places(endpoints),
             rotation: Rotation::default(),
             is_quiet: self.is_quiet,
             identity: self.identity.clone(),
@@ -359,7 +359,7 @@ impl Client {
 
     /// Its endpoints, as the user wrote them.
     pub fn endpoints(&self) -> impl Iterator<Item = &str> {
-        self.places.iter().map(|place| place.name.as_str())
+        self.endpoints.iter().map(|endpoint| endpoint.name.as_str())
     }
 
     /// Makes a call and waits for the answer.
@@ -369,7 +369,7 @@ impl Client {
         repeat: Repeat,
         ask: impl AsyncFn(Connection) -> Result<Response<R>, Status>,
     ) -> Result<R, CallError> {
-        let calls = self.attempt(repeat, ask);
+        let calls = self.call_with_retries(repeat, ask);
         let answer = match within {
             Some(within) => {
                 tokio::time::timeout(within, calls).await.unwrap_or_else(|_| Err(self.on_timeout()))
@@ -386,30 +386,31 @@ impl Client {
 
     /// Sends later calls to the next endpoint, because this one may be frozen.
     fn on_timeout(&self) -> CallError {
-        if self.places.len() > 1 {
+        if self.endpoints.len() > 1 {
             self.rotation.leave_current();
         }
         CallError::Late
     }
 
-    async fn attempt<R>(
+    async fn call_with_retries<R>(
         &self,
         repeat: Repeat,
         ask: impl AsyncFn(Connection) -> Result<Response<R>, Status>,
     ) -> Result<R, CallError> {
         let mut attempt = 1;
         loop {
-            let status = match self.ask(&ask).await {
+            let status = match self.call_with_failover(&ask).await {
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(status) => status,
             };
+            // A call with a stale token was not executed, so even a write may be sent again.
             let has_password = matches!(self.identity, Some(ClientIdentity::Password { .. }));
-            let is_stale = has_password && is_stale(&status);
+            let is_token_stale = has_password && is_token_stale(&status);
             let is_lost = repeat == Repeat::IfLost && status.code() == Code::Unavailable;
-            if attempt == ATTEMPTS_MAX || !(is_stale || is_lost) {
+            if attempt == ATTEMPTS_MAX || !(is_token_stale || is_lost) {
                 return Err(status.into());
             }
-            if is_stale {
+            if is_token_stale {
                 self.introduce().await?;
             }
             tokio::time::sleep(ATTEMPT_INTERVAL).await;
@@ -417,22 +418,23 @@ impl Client {
         }
     }
 
-    async fn ask<R>(
+    async fn call_with_failover<R>(
         &self,
         ask: &impl AsyncFn(Connection) -> Result<Response<R>, Status>,
     ) -> Result<Response<R>, Status> {
         let mut pause = PAUSE_MIN;
         loop {
             let mut learners = 0;
-            for _ in 0..self.places.len() {
+            for _ in 0..self.endpoints.len() {
                 let connection = self.line().await;
                 let serial = connection.serial;
                 let status = match ask(connection).await {
                     Ok(answer) => return Ok(answer),
                     Err(status) => status,
                 };
+                // If every endpoint is a learner, report its refusal instead of trying for ever.
                 learners += usize::from(is_from_learner(&status));
-                if !self.move_on(serial, &status) || learners == self.places.len() {
+                if !self.fail_over(serial, &status) || learners == self.endpoints.len() {
                     return Err(plain(status));
                 }
             }
@@ -443,20 +445,22 @@ impl Client {
 
     /// Leaves a connection if a call on it failed because of its member. Returns whether the call
     /// was not executed, and may succeed on the next connection.
-    fn move_on(&self, serial: u64, status: &Status) -> bool {
-        let has_alternative = self.places.len() > 1;
+    fn fail_over(&self, serial: u64, status: &Status) -> bool {
+        let has_alternative = self.endpoints.len() > 1;
         let is_refused = is_from_learner(status) || status.message() == SENT_AWAY;
         let is_unavailable = is_refused || status.code() == Code::Unavailable;
-        if is_broken(status) || has_alternative && is_unavailable {
+        if is_broken(status) || (has_alternative && is_unavailable) {
             self.rotation.leave(serial);
         }
-        is_unsent(status) || has_alternative && is_refused
+        // `Unavailable` alone is not enough: the member may have proposed the write before it lost
+        // its leader, and a second attempt would then execute it twice.
+        is_unsent(status) || (has_alternative && is_refused)
     }
 
     /// Moves on to the next endpoint, if there is one and this is a learner's refusal. Returns
     /// whether it did.
     pub async fn leave_learner(&self, status: &Status) -> bool {
-        let leaves = self.places.len() > 1 && is_from_learner(status);
+        let leaves = self.endpoints.len() > 1 && is_from_learner(status);
         if leaves {
             self.hang_up().await;
         }
@@ -465,8 +469,8 @@ impl Client {
 
     /// Waits for a connection to any endpoint.
     pub async fn line(&self) -> Connection {
-        let (channel, serial) = self.rotation.connect(&self.connector, &self.places).await;
-        self.dressed(channel, serial)
+        let (channel, serial) = self.rotation.connect(&self.connector, &self.endpoints).await;
+        self.with_metadata(channel, serial)
     }
 
     /// Like `line`, without the metadata of calls.
@@ -483,8 +487,8 @@ impl Client {
 
     /// Opens a separate connection to endpoint `number`, counted round robin.
     pub async fn direct(&self, number: usize) -> Result<Connection<Direct>, String> {
-        let place = &self.places[number % self.places.len()];
-        Ok(self.dressed(self.connector.dial_directly(place).await?, 0))
+        let endpoint = &self.endpoints[number % self.endpoints.len()];
+        Ok(self.with_metadata(self.connector.dial_directly(endpoint).await?, 0))
     }
 
     /// Drops the connection and moves on to the next endpoint.
@@ -492,8 +496,9 @@ impl Client {
         self.rotation.leave_current();
     }
 
-    fn dressed<C>(&self, connection: C, serial: u64) -> Connection<C> {
-        let has_alternative = serial != 0 && self.places.len() > 1;
+    fn with_metadata<C>(&self, connection: C, serial: u64) -> Connection<C> {
+        // A separate connection has serial 0, and never moves to another endpoint.
+        let has_alternative = serial != 0 && self.endpoints.len() > 1;
         Connection {
             connection,
             serial,
@@ -516,11 +521,11 @@ impl Client {
         let within = self.limits.introduction_max;
         let call =
             async |connection: Connection| connection.auth().authenticate(request.clone()).await;
-        let call = self.ask(&call);
+        let call = self.call_with_failover(&call);
         let answer = tokio::time::timeout(within, call).await.map_err(|_| self.on_timeout())?;
         match answer {
             Ok(answer) => self
-                .keep_token(&answer.into_inner().token)
+                .store_token(&answer.into_inner().token)
                 .map_err(|error| CallError::Refused(Status::internal(error.to_string()))),
             Err(status) if parse_refusal(status.message()) == Some(Refusal::AuthNotEnabled) => {
                 self.token.store(None);
@@ -530,7 +535,7 @@ impl Client {
         }
     }
 
-    fn keep_token(&self, token: &str) -> Result<(), OpenError> {
+    fn store_token(&self, token: &str) -> Result<(), OpenError> {
         let token = MetadataValue::try_from(token).map_err(|_| OpenError::Token)?;
         self.token.store(Some(Arc::new(token)));
         Ok(())
@@ -554,7 +559,7 @@ pub fn plain(status: Status) -> Status {
 }
 
 /// Whether the server no longer accepts the token.
-fn is_stale(status: &Status) -> bool {
+fn is_token_stale(status: &Status) -> bool {
     matches!(
         parse_refusal(status.message()),
         Some(Refusal::InvalidAuthToken | Refusal::AuthOldRevision | Refusal::UserEmpty)

@@ -1,5 +1,8 @@
 //! The one connection that a client's calls share, and the move to the next endpoint.
 //!
+//! Endpoints are dialled in turn. Each has a *head start*: the time after which the next one is
+//! dialled as well. The first connection that succeeds is used.
+//!
 //! Invariants
 //! - A silent endpoint delays a connection only by its head start.
 //! - Calls that fail together on one connection move the client by one endpoint.
@@ -26,7 +29,7 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Connects to the endpoints in turn.
 #[derive(Default)]
 pub(super) struct Rotation {
-    current: Mutex<Current>,
+    current: Mutex<SharedConnection>,
     /// Held by the caller that dials. It has the earliest time of the next connection.
     dialing: tokio::sync::Mutex<Option<Instant>>,
     /// Why the last endpoint could not be reached.
@@ -34,7 +37,7 @@ pub(super) struct Rotation {
 }
 
 #[derive(Clone, Default)]
-struct Current {
+struct SharedConnection {
     channel: Option<Channel>,
     /// The number of the newest connection, from 1.
     serial: u64,
@@ -47,10 +50,11 @@ impl Rotation {
     pub(super) async fn connect(
         &self,
         connector: &Connector,
-        places: &[Endpoint],
+        endpoints: &[Endpoint],
     ) -> (Channel, u64) {
+        // Only one caller dials. The others wait here, and then find its connection.
         let mut not_before = self.dialing.lock().await;
-        let Current { channel, serial, next } = self.current.lock().clone();
+        let SharedConnection { channel, serial, next } = self.current.lock().clone();
         if let Some(channel) = channel {
             return (channel, serial);
         }
@@ -58,19 +62,20 @@ impl Rotation {
             sleep_until(time).await;
         }
         let dial = |offset: usize| async move {
-            let index = (next + offset) % places.len();
-            let dialed = connector.dial(&places[index]).await;
+            let index = (next + offset) % endpoints.len();
+            let dialed = connector.dial(&endpoints[index]).await;
             self.unreachable.store(dialed.as_ref().err().cloned().map(Arc::new));
             Some((index, dialed.ok()?))
         };
         let head_start = if serial == 0 { FIRST_HEAD_START } else { LATER_HEAD_START };
         let mut pause = PAUSE_MIN;
         loop {
-            let attempts = (0..places.len()).map(dial).collect();
+            let attempts = (0..endpoints.len()).map(dial).collect();
             if let Some((index, channel)) = first_success(attempts, head_start).await {
                 let serial = serial + 1;
                 let next = index + 1;
-                *self.current.lock() = Current { channel: Some(channel.clone()), serial, next };
+                *self.current.lock() =
+                    SharedConnection { channel: Some(channel.clone()), serial, next };
                 *not_before = Some(Instant::now() + PAUSE_MIN);
                 return (channel, serial);
             }
@@ -82,6 +87,7 @@ impl Rotation {
     /// Makes no further call on the connection of this number. Its streams go on.
     pub(super) fn leave(&self, serial: u64) {
         let mut current = self.current.lock();
+        // A call may fail late, after its connection was replaced. It must not drop the new one.
         if current.serial == serial {
             current.channel = None;
         }

@@ -40,7 +40,7 @@ pub enum Arguments {
         #[arg(long, default_value = "/etcdctl-check-perf/")]
         prefix: String,
         #[command(flatten)]
-        after: After,
+        after: CleanupFlags,
         #[arg(value_name = "[options]")]
         operands: Vec<OsString>,
     },
@@ -55,7 +55,7 @@ pub enum Arguments {
         #[arg(long, default_value = "/etcdctl-check-datascale/")]
         prefix: String,
         #[command(flatten)]
-        after: After,
+        after: CleanupFlags,
         #[arg(value_name = "[options]")]
         operands: Vec<OsString>,
     },
@@ -63,7 +63,7 @@ pub enum Arguments {
 
 /// Flags about cleaning up after the test.
 #[derive(Args, Debug)]
-pub struct After {
+pub struct CleanupFlags {
     /// compact the test's revisions afterwards
     #[arg(long)]
     auto_compact: bool,
@@ -154,7 +154,7 @@ impl LoadTest {
     }
 
     /// Compacts and defragments, as the flags say.
-    async fn finish(&self, revision: i64, after: &After) -> Result<(), Failure> {
+    async fn finish(&self, revision: i64, after: &CleanupFlags) -> Result<(), Failure> {
         if after.auto_compact {
             print_line(&format!("Compacting with revision {revision}"))?;
             let request = CompactionRequest { revision, physical: true };
@@ -214,7 +214,12 @@ impl Results {
     }
 }
 
-async fn perf(load: &str, prefix: &str, after: &After, session: &Session) -> Result<(), Failure> {
+async fn perf(
+    load: &str,
+    prefix: &str,
+    after: &CleanupFlags,
+    session: &Session,
+) -> Result<(), Failure> {
     let (limit, clients) = sized(load, [(150, 50), (1_000, 200), (8_000, 500), (15_000, 1_000)])?;
     let load_test = LoadTest::start(clients, prefix, session).await?;
     let mut ended = signals::ended()?;
@@ -241,7 +246,7 @@ async fn perf(load: &str, prefix: &str, after: &After, session: &Session) -> Res
 async fn datascale(
     load: &str,
     prefix: &str,
-    after: &After,
+    after: &CleanupFlags,
     session: &Session,
 ) -> Result<(), Failure> {
     let sizes = [(10_000, 50), (100_000, 200), (1_000_000, 500), (3_000_000, 1_000)];

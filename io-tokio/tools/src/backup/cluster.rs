@@ -31,7 +31,7 @@ pub(super) struct Cluster {
 }
 
 /// Where a running cluster is.
-pub(super) struct Live {
+pub(super) struct ClusterPosition {
     /// `None` for etcd and earlier releases, which do not say it.
     pub(super) timeline: Option<u64>,
     pub(super) revision: i64,
@@ -52,7 +52,7 @@ impl Cluster {
         self.runtime.block_on(work(&self.session))
     }
 
-    pub(super) fn live(&self) -> Result<Live, Failure> {
+    pub(super) fn live(&self) -> Result<ClusterPosition, Failure> {
         self.run(async |session| {
             let client = session.client().await?;
             let member = client.send(session.within(), &StatusRequest {}).await?;
@@ -61,7 +61,7 @@ impl Cluster {
                 answer => Some(answer?.timeline),
             };
             let revision = member.header.unwrap_or_default().revision;
-            Ok(Live { timeline, revision, index: member.raft_applied_index })
+            Ok(ClusterPosition { timeline, revision, index: member.raft_applied_index })
         })
     }
 }

@@ -93,7 +93,7 @@ fn with_progress(bodies: Bodies, total: usize) -> Bodies {
 
 /// The flags that name a state.
 #[derive(Args, Debug)]
-struct When {
+struct PointInTimeFlags {
     /// The state of this revision.
     #[arg(long, visible_alias = "to-rev", value_name = "N", conflicts_with = "at")]
     rev: Option<i64>,
@@ -105,7 +105,7 @@ struct When {
     entry: Option<u64>,
 }
 
-impl When {
+impl PointInTimeFlags {
     fn wanted(&self) -> Result<Wanted, Failure> {
         let at = self.at.as_deref().map(time::parse).transpose().map_err(Failure::usage)?;
         let exact = self.entry.map(Wanted::Entry).or(self.rev.map(Wanted::Revision));

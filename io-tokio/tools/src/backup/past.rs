@@ -11,7 +11,7 @@ use quorate_io_tokio::backup::restore::explain::{self, show};
 use quorate_io_tokio::backup::restore::{Archive, time};
 use quorate_proto::mvccpb::KeyValue;
 
-use super::{Cluster, Source, When};
+use super::{Cluster, PointInTimeFlags, Source};
 use crate::client::{Globals, Keys, insert};
 use crate::command_line::Failure;
 use crate::past::{self, Selection, SelectionArgs, UndoFlags, Version};
@@ -36,7 +36,7 @@ pub(super) struct Undo {
     #[command(flatten)]
     keys: SelectionArgs,
     #[command(flatten)]
-    when: When,
+    when: PointInTimeFlags,
     #[command(flatten)]
     flags: UndoFlags,
     #[command(flatten, next_help_heading = "The running cluster")]

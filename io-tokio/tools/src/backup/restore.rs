@@ -13,7 +13,7 @@ use quorate_io_tokio::cli::Called;
 use quorate_io_tokio::overlay::Overlay;
 use quorate_io_tokio::units::show_bytes;
 
-use super::{Source, When};
+use super::{PointInTimeFlags, Source};
 use crate::command_line::{Failure, print};
 use crate::utl::{Destination, NewMember, raise, save_rows};
 
@@ -23,7 +23,7 @@ pub(super) struct Arguments {
     #[command(flatten)]
     source: Source,
     #[command(flatten)]
-    when: When,
+    when: PointInTimeFlags,
     /// Write a snapshot in etcd's format, instead of a data directory.
     #[arg(long, value_name = "FILE", conflicts_with = "data_dir")]
     snapshot: Option<PathBuf>,

@@ -13,7 +13,7 @@ use quorate_io_tokio::backup::restore::{Archive, POLL_INTERVAL};
 use quorate_io_tokio::overlay::Overlay;
 use quorate_proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 
-use super::cluster::Live;
+use super::cluster::ClusterPosition;
 use super::status::{describe, problems};
 use super::{Cluster, Source};
 use crate::client::Globals;
@@ -35,7 +35,7 @@ pub(super) struct Arguments {
 }
 
 /// A state of the running cluster.
-struct Hashed {
+struct HashedState {
     timeline: Option<u64>,
     index: u64,
     revision: i64,
@@ -65,7 +65,8 @@ pub(super) fn verify(
     for timeline in timelines {
         let mut damage = find_damage(&archive, timeline)?;
         if !damage.is_empty() {
-            // Retention and merges go on while the objects are read.
+            // Retention and merges delete objects while they are read. An object that is no longer
+            // listed was deleted in that way, and is not damage.
             archive.reload()?;
             damage.retain(|fault| fault.object().is_some_and(|name| archive.has(name)));
         }
@@ -115,8 +116,8 @@ fn find_damage(archive: &Archive, timeline: Timeline) -> Result<Vec<Fault>, Fail
     Ok(damage)
 }
 
-fn hash(cluster: &Cluster) -> Result<Hashed, Failure> {
-    let Live { timeline, index, .. } = cluster.live()?;
+fn hash(cluster: &Cluster) -> Result<HashedState, Failure> {
+    let ClusterPosition { timeline, index, .. } = cluster.live()?;
     let answer = cluster.run(async |session| {
         // It reads the whole store.
         let within = session.within().filter(|_| session.is_timeout_given);
@@ -126,19 +127,19 @@ fn hash(cluster: &Cluster) -> Result<Hashed, Failure> {
         0 => answer.header.map_or(0, |header| header.revision),
         known => known,
     };
-    Ok(Hashed { timeline, index, revision, answer })
+    Ok(HashedState { timeline, index, revision, answer })
 }
 
 /// Users and leases change without a revision, so the cluster's own timeline must have its entry.
-fn has_reached(archive: &Archive, live: &Hashed) -> bool {
+fn has_reached(archive: &Archive, live: &HashedState) -> bool {
     let Ok(timeline) = archive.choose(Wanted::Newest, live.timeline) else { return false };
     let index = if live.timeline == Some(timeline.id) { live.index } else { 0 };
     let last = archive.catalog(timeline, &[]).ok().and_then(|it| Some(it.spans.last()?.last()));
     last.is_some_and(|it| it.revision >= live.revision && it.position.index >= index)
 }
 
-fn compare(archive: &mut Archive, hashed: &Hashed) -> Result<String, Failure> {
-    let &Hashed { timeline, revision, answer: ref live, .. } = hashed;
+fn compare(archive: &mut Archive, hashed: &HashedState) -> Result<String, Failure> {
+    let &HashedState { timeline, revision, answer: ref live, .. } = hashed;
     let state = (archive.choose(Wanted::Newest, timeline)?, Wanted::Revision(revision));
     archive.with_rows(state, History::Kept, |_, _, past| {
         // The hash depends on the compaction, which may have moved within this revision.

@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb::{
     AuthUserGrantRoleRequest,
 };
 
-use super::print::{Printing as _, Summarized};
+use super::print::{PrintAnswers as _, Summarized};
 use crate::client::{CallError, Calls as _, Client, Refusal, Session};
 use crate::command_line::flags::Operands;
 use crate::command_line::{self, Failure};

@@ -7,7 +7,7 @@ use clap::Args;
 use quorate_proto::etcdserverpb::DeleteRangeRequest;
 
 use super::get::{bytes, range};
-use super::print::Printing as _;
+use super::print::PrintAnswers as _;
 use crate::client::{Calls as _, Session};
 use crate::command_line::Failure;
 use crate::command_line::quote::quote;

@@ -7,10 +7,10 @@ use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::v3electionpb::{CampaignRequest, LeaderRequest, LeaderResponse, ResignRequest};
 
 use super::get::bytes;
-use super::print::Printing as _;
+use super::print::PrintAnswers as _;
 use super::signals;
 use crate::client::{
-    Calls as _, Client, Connection, Keeper, RETRY_PAUSE, Repeat, Session, is_transient,
+    Calls as _, Client, Connection, LeaseRenewer, RETRY_PAUSE, Repeat, Session, is_transient,
 };
 use crate::command_line::Failure;
 
@@ -54,7 +54,7 @@ pub(super) async fn elect(args: Arguments, session: &Session) -> Result<(), Fail
     let (mut lease, won) = tokio::select! {
         biased;
         () = ended.wait() => return Err(Failure::new("context canceled")),
-        acquired = Keeper::acquire(&client, TTL, request) => acquired?.ok_or_else(expired)?,
+        acquired = LeaseRenewer::acquire(&client, TTL, request) => acquired?.ok_or_else(expired)?,
     };
     let lead = async {
         let key = won.leader.clone().unwrap_or_default().key;
@@ -67,7 +67,7 @@ pub(super) async fn elect(args: Arguments, session: &Session) -> Result<(), Fail
     tokio::select! {
         biased;
         done = lead => done,
-        () = lease.keep() => Err(expired()),
+        () = lease.keep_alive() => Err(expired()),
     }
 }
 

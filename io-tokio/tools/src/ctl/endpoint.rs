@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::{
     MemberListRequest, RangeRequest, StatusRequest,
 };
 
-use super::print::{Health, Healths, Printing as _, Replies, Summarized};
+use super::print::{Health, HealthList, PrintAnswers as _, Replies, Summarized};
 use super::save;
 use crate::client::{CallError, Calls as _, Client, Refusal, Session};
 use crate::command_line::flags::{Operands, Usage as _};
@@ -81,7 +81,7 @@ pub(super) async fn client_of(endpoint: &str, session: &Session) -> Result<Clien
 async fn health(scope: &Scope, session: &Session) -> Result<(), Failure> {
     let endpoints = endpoints(scope, session).await?;
     let calls = endpoints.iter().map(|endpoint| check_health(endpoint, session));
-    let healths = Healths(futures_util::future::join_all(calls).await);
+    let healths = HealthList(futures_util::future::join_all(calls).await);
     session.printer()?.print(&healths)?;
     if healths.0.iter().any(|health| !health.error.is_empty()) {
         return Err(Failure::new("unhealthy cluster"));

@@ -8,7 +8,7 @@ use clap::Args;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 
-use super::print::Printing as _;
+use super::print::PrintAnswers as _;
 use crate::client::{Calls as _, Connection, Repeat, Session, prefix_range};
 use crate::command_line::Failure;
 use crate::command_line::format::Format;

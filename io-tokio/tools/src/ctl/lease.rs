@@ -9,8 +9,8 @@ use quorate_proto::etcdserverpb::{
 };
 
 use super::number::{lease_of, parse_decimal};
-use super::print::{Leases, Living, Printing as _, Remaining, Summarized};
-use crate::client::{CallError, Calls as _, Keeper, Refusal, Session, text_of};
+use super::print::{LeaseTimeLeft, LeaseTtl, Leases, PrintAnswers as _, Summarized};
+use crate::client::{CallError, Calls as _, LeaseRenewer, Refusal, Session, text_of};
 use crate::command_line::flags::{Operands, Usage as _};
 use crate::command_line::format::Format;
 use crate::command_line::{self, Failure};
@@ -63,7 +63,7 @@ async fn grant(operands: &[OsString], session: &Session) -> Result<(), Failure> 
     let client = session.client().await?;
     let answer = client.send(session.within(), &LeaseGrantRequest { ttl, id: 0 }).await;
     let failed = |call_error| Failure::new(format!("failed to grant lease ({call_error})"));
-    session.printer()?.print(&Living::from(answer.map_err(failed)?))
+    session.printer()?.print(&LeaseTtl::from(answer.map_err(failed)?))
 }
 
 async fn revoke(operands: &[OsString], session: &Session) -> Result<(), Failure> {
@@ -89,7 +89,7 @@ async fn time_to_live(operands: &[OsString], keys: bool, session: &Session) -> R
     let client = session.client().await?;
     let request = LeaseTimeToLiveRequest { id: lease_of(id)?, keys };
     let reply = client.send(None, &request).await.map_err(unreachable)?;
-    session.printer()?.print(&Remaining { reply, has_keys: keys })
+    session.printer()?.print(&LeaseTimeLeft { reply, has_keys: keys })
 }
 
 async fn list(session: &Session) -> Result<(), Failure> {
@@ -109,14 +109,14 @@ async fn keep_alive(operands: &[OsString], once: bool, session: &Session) -> Res
         if answer.ttl <= 0 {
             return Err(Failure::connection(text_of(Refusal::LeaseNotFound)));
         }
-        return session.printer()?.print(&Living::from(answer));
+        return session.printer()?.print(&LeaseTtl::from(answer));
     }
     let client = session.monitored_client().await?;
     let printer = session.printer()?;
-    let mut keeper = Keeper::of(&client, id);
-    while let Some(answer) = keeper.renew().await.map_err(unreachable)? {
-        printer.print(&Living::from(answer))?;
-        keeper.pause().await;
+    let mut renewer = LeaseRenewer::for_existing(&client, id);
+    while let Some(answer) = renewer.renew().await.map_err(unreachable)? {
+        printer.print(&LeaseTtl::from(answer))?;
+        renewer.wait_until_due().await;
     }
     if printer.format == Format::Simple {
         command_line::print(format!("lease {id:016x} expired or revoked.\n").as_bytes())?;

@@ -14,11 +14,11 @@ use rustix::termios::tcgetpgrp;
 use tokio::signal::unix::SignalKind;
 
 use super::get::bytes;
-use super::print::Printing as _;
-use super::signals::{self, Ended};
-use super::supervisor::Supervised;
+use super::print::PrintAnswers as _;
+use super::signals::{self, TerminationSignals};
+use super::supervisor::SupervisedCommand;
 use crate::client::watch::{Follower, Progress};
-use crate::client::{Calls as _, Client, Keeper, Session};
+use crate::client::{Calls as _, Client, LeaseRenewer, Session};
 use crate::command_line::Failure;
 
 /// Time between SIGTERM and SIGKILL for a command whose lock is lost.
@@ -49,7 +49,9 @@ pub(super) async fn lock(args: Arguments, session: &Session) -> Result<(), Failu
     let (mut lease, locked) = tokio::select! {
         biased;
         () = ended.wait() => return Err(Failure::new("context canceled")),
-        acquired = Keeper::acquire(&client, args.ttl, request) => acquired?.ok_or_else(expired)?,
+        acquired = LeaseRenewer::acquire(&client, args.ttl, request) => {
+            acquired?.ok_or_else(expired)?
+        }
     };
     let mut running = if command.is_empty() { None } else { Some(start(command, &locked)?) };
     let run = async {
@@ -78,19 +80,21 @@ pub(super) async fn lock(args: Arguments, session: &Session) -> Result<(), Failu
     let held = tokio::select! {
         biased;
         held = hold => held,
-        () = lease.keep() => None,
+        () = lease.keep_alive() => None,
     };
     if let Some(held) = held {
         return held;
     }
+    // The key was deleted, or its lease is about to expire. Another client may get the lock, so
+    // the command must not go on.
     if let Some(running) = running {
         running.stop(GRACE).await;
     }
     Err(expired())
 }
 
-/// Resolves when the lock's key is gone, so that the next holder may have begun. A watch that fails
-/// is no such proof.
+/// Resolves when the lock's key is gone, so that the next holder may have begun. A failed watch
+/// does not prove that, so the key is then read and watched again.
 async fn until_deleted(client: &Client, locked: &LockResponse) {
     let key = &locked.key;
     loop {
@@ -99,6 +103,7 @@ async fn until_deleted(client: &Client, locked: &LockResponse) {
         if found.kvs.is_empty() {
             return;
         }
+        // The watch starts right after the read, so a deletion between the two is not missed.
         let create = WatchCreateRequest {
             key: key.clone(),
             start_revision: found.header.map_or(0, |header| header.revision + 1),
@@ -119,14 +124,17 @@ fn expired() -> Failure {
     Failure::new("session expired")
 }
 
-fn start(command: &[OsString], locked: &LockResponse) -> Result<Supervised, Failure> {
+fn start(command: &[OsString], locked: &LockResponse) -> Result<SupervisedCommand, Failure> {
     let revision = locked.header.map_or(0, |header| header.revision).to_string();
     let key = String::from_utf8_lossy(&locked.key).into_owned();
-    Supervised::start(command, [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision)])
+    SupervisedCommand::start(command, [("ETCD_LOCK_KEY", key), ("ETCD_LOCK_REV", revision)])
 }
 
 /// Waits for the command, and asks it to end after a signal.
-async fn wait(running: &mut Supervised, ended: &mut Ended) -> Result<(), Failure> {
+async fn wait(
+    running: &mut SupervisedCommand,
+    ended: &mut TerminationSignals,
+) -> Result<(), Failure> {
     loop {
         let signal = tokio::select! {
             biased;

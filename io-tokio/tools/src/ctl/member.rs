@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::{
 
 use super::get::is_serializable;
 use super::number::parse_member;
-use super::print::{Members, Printing as _, Summarized};
+use super::print::{Members, PrintAnswers as _, Summarized};
 use crate::client::{Calls as _, Session};
 use crate::command_line::Failure;
 use crate::command_line::flags::{Operands, Usage as _};

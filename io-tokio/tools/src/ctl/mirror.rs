@@ -91,7 +91,7 @@ pub(super) async fn mirror(args: Arguments, session: &Session) -> Result<(), Fai
     tokio::select! {
         biased;
         ended = mirror.run() => ended,
-        ended = mirror.count() => ended,
+        ended = mirror.print_counts() => ended,
     }
 }
 
@@ -103,7 +103,7 @@ struct Mirror {
 }
 
 impl Mirror {
-    async fn count(&self) -> Result<(), Failure> {
+    async fn print_counts(&self) -> Result<(), Failure> {
         loop {
             tokio::time::sleep(COUNT_INTERVAL).await;
             command_line::print(format!("{}\n", self.copied.load(Ordering::Relaxed)).as_bytes())?;
@@ -126,7 +126,7 @@ impl Mirror {
             if answer.canceled {
                 return Err(Failure::new(answer.cancel_reason));
             }
-            self.follow(&answer).await?;
+            self.apply_events(&answer).await?;
         }
     }
 
@@ -137,7 +137,7 @@ impl Mirror {
         while let Some(request) = pages.request() {
             let page = self.from.send_until_answered(request).await?;
             for kv in pages.advance(&page) {
-                let key = self.renamed(&kv.key);
+                let key = self.destination_key(&kv.key);
                 let value = kv.value.clone();
                 self.to
                     .send_until_answered(&PutRequest { key, value, ..PutRequest::default() })
@@ -149,12 +149,12 @@ impl Mirror {
     }
 
     /// Applies events. Changes of one revision share a transaction, up to `--max-txn-ops`.
-    async fn follow(&self, answer: &WatchResponse) -> Result<(), Failure> {
+    async fn apply_events(&self, answer: &WatchResponse) -> Result<(), Failure> {
         let revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         let at_once = usize::try_from(self.args.max_txn_ops).unwrap_or(usize::MAX).max(1);
         for events in answer.events.chunk_by(|one, next| revision(one) == revision(next)) {
             for events in events.chunks(at_once) {
-                let success = events.iter().map(|event| self.change(event)).collect();
+                let success = events.iter().map(|event| self.op_for(event)).collect();
                 self.to
                     .send_until_answered(&TxnRequest { success, ..TxnRequest::default() })
                     .await?;
@@ -165,9 +165,9 @@ impl Mirror {
         Ok(())
     }
 
-    fn change(&self, event: &Event) -> RequestOp {
+    fn op_for(&self, event: &Event) -> RequestOp {
         let kv = event.kv.clone().unwrap_or_default();
-        let key = self.renamed(&kv.key);
+        let key = self.destination_key(&kv.key);
         let request = if event.r#type == EventType::Delete as i32 {
             Request::RequestDeleteRange(DeleteRangeRequest { key, ..Default::default() })
         } else {
@@ -177,7 +177,7 @@ impl Mirror {
     }
 
     /// The key at the destination.
-    fn renamed(&self, key: &Bytes) -> Bytes {
+    fn destination_key(&self, key: &Bytes) -> Bytes {
         let Arguments { prefix, dest_prefix, no_dest_prefix, .. } = &self.args;
         if dest_prefix.is_empty() && !no_dest_prefix {
             return key.clone();

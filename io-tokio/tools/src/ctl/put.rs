@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::{CompactionRequest, PutRequest};
 
 use super::get::bytes;
 use super::number::{parse_decimal, parse_lease};
-use super::print::Printing as _;
+use super::print::PrintAnswers as _;
 use crate::client::Session;
 use crate::command_line::{self, Failure};
 

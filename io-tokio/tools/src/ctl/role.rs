@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb::{
 };
 
 use super::get::bytes;
-use super::print::{Printing as _, Summarized};
+use super::print::{PrintAnswers as _, Summarized};
 use super::user::only;
 use crate::client::{Session, prefix_range};
 use crate::command_line::Failure;

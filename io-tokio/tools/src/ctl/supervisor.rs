@@ -33,12 +33,12 @@ const SUPERVISE: &str = "supervise-for-lock";
 const EXECUTE: &str = "execute-for-lock";
 
 /// A running command, as `lock` sees it.
-pub(super) struct Supervised {
+pub(super) struct SupervisedCommand {
     supervisor: Child,
     orders: PipeWriter,
 }
 
-impl Supervised {
+impl SupervisedCommand {
     pub(super) fn start(words: &[OsString], env: [(&str, String); 2]) -> Result<Self, Failure> {
         let (input, orders) = io::pipe().map_err(failed)?;
         platform::adopt_orphans().map_err(failed)?;

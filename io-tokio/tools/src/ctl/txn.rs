@@ -8,7 +8,7 @@ use quorate_io_tokio::cli::Called;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
-use super::print::Printing as _;
+use super::print::PrintAnswers as _;
 use super::{delete, get, line, put};
 use crate::client::Session;
 use crate::command_line::{self, Failure};

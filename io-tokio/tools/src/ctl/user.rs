@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::{
     AuthUserGetRequest, AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
 };
 
-use super::print::{Printing as _, Summarized};
+use super::print::{PrintAnswers as _, Summarized};
 use super::role;
 use crate::client::{Calls as _, Session};
 use crate::command_line::flags::{Operands, Usage as _};

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::get::bytes;
 use super::line;
-use super::print::{Printer, Printing as _, kind};
+use super::print::{PrintAnswers as _, Printer, kind};
 use crate::client::watch::{Follower, Progress};
 use crate::client::{Client, Refusal, Session, prefix_range, text_of};
 use crate::command_line::INPUTS_MAX;
@@ -54,7 +54,7 @@ struct Scope {
 /// A watch that is read from standard input.
 #[derive(Debug, Parser)]
 #[command(disable_help_flag = true)]
-struct Typed {
+struct InteractiveArguments {
     #[command(flatten)]
     scope: Scope,
     #[arg(value_name = "[key or prefix] [range_end]")]
@@ -76,12 +76,12 @@ pub(super) async fn watch(
         }
         return read(session).await;
     }
-    let wanted = Wanted::new(&operands, command, &scope)?;
+    let wanted = WatchSpec::new(&operands, command, &scope)?;
     if ends_in_separator {
         return Err(Failure::usage(NO_COMMAND));
     }
     let client = session.monitored_client().await?;
-    let watching = Watching { client, printer: session.printer()? };
+    let watching = WatchRunner { client, printer: session.printer()? };
     watching.follow(wanted, Progress::default()).await?;
     Err(Failure::interrupted("watch is canceled by the server"))
 }
@@ -90,12 +90,12 @@ const NO_COMMAND: &str = "bad number of arguments (found separator --, but no co
 const CONFLICT: &str = "bad number of arguments (found conflicting environment key)";
 
 /// A watch, and the command to run for its events.
-struct Wanted {
+struct WatchSpec {
     create: WatchCreateRequest,
     command: Vec<OsString>,
 }
 
-impl Wanted {
+impl WatchSpec {
     /// Builds the request. The keys may also come from the environment.
     fn new(operands: &[OsString], command: Vec<OsString>, scope: &Scope) -> Result<Self, Failure> {
         let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
@@ -135,14 +135,14 @@ impl Wanted {
 }
 
 /// The client and printer that all watches of a command share.
-struct Watching {
+struct WatchRunner {
     client: Client,
     printer: Printer,
 }
 
-impl Watching {
+impl WatchRunner {
     /// Prints events until the server cancels the watch.
-    async fn follow(&self, wanted: Wanted, progress: Progress) -> Result<(), Failure> {
+    async fn follow(&self, wanted: WatchSpec, progress: Progress) -> Result<(), Failure> {
         let mut changes = Follower::new(&self.client, wanted.create, progress);
         loop {
             match changes.next().await {
@@ -204,7 +204,7 @@ fn list(words: &[OsString]) -> String {
 /// Reads watches from standard input, one per line, and runs them concurrently.
 async fn read(session: &Session) -> Result<(), Failure> {
     let client = session.monitored_client().await?;
-    let watching = Rc::new(Watching { client, printer: session.printer()? });
+    let watching = Rc::new(WatchRunner { client, printer: session.printer()? });
     let (typed, mut lines) = mpsc::channel(INPUTS_MAX);
     // This thread blocks on standard input, and ends with the process.
     std::thread::spawn(move || {
@@ -233,7 +233,7 @@ fn broken(why: &str) -> Failure {
 
 async fn take(
     text: &str,
-    watching: &Rc<Watching>,
+    watching: &Rc<WatchRunner>,
     running: &mut Vec<Progress>,
     called: Called,
 ) -> Result<(), Failure> {
@@ -268,11 +268,11 @@ async fn take(
     Ok(())
 }
 
-fn parse_typed(words: &[OsString], called: Called) -> Result<Wanted, Failure> {
+fn parse_typed(words: &[OsString], called: Called) -> Result<WatchSpec, Failure> {
     if words.last().is_some_and(|last| last == OsStr::new("--")) {
         return Err(Failure::usage(NO_COMMAND));
     }
-    let typed = command_line::flags::parse::<Typed>(words, called)
+    let typed = command_line::flags::parse::<InteractiveArguments>(words, called)
         .map_err(|error| Failure::usage(command_line::help::unreadable(words, &error)))?;
-    Wanted::new(&typed.operands, typed.command, &typed.scope)
+    WatchSpec::new(&typed.operands, typed.command, &typed.scope)
 }

@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::command_line::child::{self, become_command, code_of_signal, exit_code};
 use crate::command_line::mistakes::match_words;
-use crate::command_line::signals::{self, Ended};
+use crate::command_line::signals::{self, TerminationSignals};
 use crate::command_line::{Failure, flags, print, runtime};
 use cleaner::Cleaner;
 
@@ -195,7 +195,7 @@ fn cannot(what: &str) -> impl FnOnce(io::Error) -> Failure {
 
 /// The signals that end this tool. The end of its parent counts as `SIGTERM`.
 struct Signals {
-    caught: Ended,
+    caught: TerminationSignals,
     parent: u32,
 }
 

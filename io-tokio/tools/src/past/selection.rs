@@ -54,11 +54,12 @@ pub(crate) struct SelectionArgs {
 pub(crate) struct Selection {
     /// All keys begin with it.
     start: Bytes,
-    rest: Rest,
+    /// What must follow `start` in a key.
+    rest: SuffixFilter,
 }
 
 #[derive(Debug)]
-enum Rest {
+enum SuffixFilter {
     Pattern { pattern: Bytes, is_prefix: bool },
     Namespace(String),
 }
@@ -72,10 +73,10 @@ impl SelectionArgs {
         };
         if !self.namespace.is_empty() {
             let start = [key.strip_suffix(b"/").unwrap_or(&key), b"/"].concat().into();
-            return Ok(Selection { start, rest: Rest::Namespace(self.namespace.clone()) });
+            return Ok(Selection { start, rest: SuffixFilter::Namespace(self.namespace.clone()) });
         }
         let star = key.iter().position(|byte| self.pattern && *byte == b'*').unwrap_or(key.len());
-        let rest = Rest::Pattern { pattern: key.slice(star..), is_prefix: self.prefix };
+        let rest = SuffixFilter::Pattern { pattern: key.slice(star..), is_prefix: self.prefix };
         Ok(Selection { start: key.slice(..star), rest })
     }
 }
@@ -83,15 +84,17 @@ impl SelectionArgs {
 impl Selection {
     pub(crate) fn has(&self, key: &[u8]) -> bool {
         key.strip_prefix(&self.start[..]).is_some_and(|rest| match &self.rest {
-            Rest::Pattern { pattern, is_prefix } => matches(pattern, rest, *is_prefix),
-            Rest::Namespace(name) => namespace_of(rest) == Some(name.as_bytes()),
+            SuffixFilter::Pattern { pattern, is_prefix } => matches(pattern, rest, *is_prefix),
+            SuffixFilter::Namespace(name) => namespace_of(rest) == Some(name.as_bytes()),
         })
     }
 
     /// A range of keys that includes them all.
     pub(crate) fn range(&self) -> (Bytes, Bytes) {
-        let is_one =
-            matches!(&self.rest, Rest::Pattern { pattern, is_prefix: false } if pattern.is_empty());
+        let is_one = matches!(
+            &self.rest,
+            SuffixFilter::Pattern { pattern, is_prefix: false } if pattern.is_empty()
+        );
         if is_one { (self.start.clone(), Bytes::new()) } else { prefix_range(self.start.clone()) }
     }
 
@@ -144,7 +147,7 @@ pub(crate) fn differences<'a>(
 }
 
 fn matches(pattern: &[u8], key: &[u8], is_prefix: bool) -> bool {
-    // The lengths of the key's beginnings that the pattern so far can stand for.
+    // `ends[n]` says whether the pattern so far matches the first n bytes of the key.
     let mut ends = vec![false; key.len() + 1];
     ends[0] = true;
     for wanted in pattern {

@@ -50,7 +50,7 @@ pub(crate) struct UndoFlags {
 struct Step {
     key: Bytes,
     /// The revision of the key's last change; 0 if it does not exist.
-    seen: i64,
+    mod_revision: i64,
     request: Request,
 }
 
@@ -75,6 +75,8 @@ pub(crate) async fn undo(
     let (present, revision) = selection.read(client, session, 0).await?;
     let mut is_alive = BTreeMap::from([(0, true)]);
     let mut plan = Plan::default();
+    // A deleted key has no revision to compare with `--until-rev`. Only a read at that revision
+    // shows that it was deleted later.
     if (1..revision).contains(&flags.until_rev) {
         let (then, _) = selection.read(client, session, flags.until_rev).await.map_err(|it| {
             // Advice for the state to go back to does not help here.
@@ -97,7 +99,7 @@ pub(crate) async fn undo(
     let Plan { steps, mut conflicts, without_lease, .. } = plan;
     let mut written = steps.len();
     if flags.is_done {
-        let refused = carry_out(client, session, &steps).await?;
+        let refused = execute(client, session, &steps).await?;
         written = written - refused;
         conflicts = conflicts + refused;
     }
@@ -130,12 +132,15 @@ impl Plan {
         flags: &UndoFlags,
     ) -> Result<(), Failure> {
         let key = old.or(present).map(|kv| kv.key.clone()).unwrap_or_default();
-        let seen = present.map_or(0, |kv| kv.mod_revision);
-        let is_back = !has_lease && old.map(|kv| &kv.value) == present.map(|kv| &kv.value);
-        if is_back || flags.only_deleted && present.is_some() {
+        let mod_revision = present.map_or(0, |kv| kv.mod_revision);
+        // An earlier run may have put this key back without its ended lease. The lease then still
+        // differs, but nothing is left to do.
+        let is_restored = !has_lease && old.map(|kv| &kv.value) == present.map(|kv| &kv.value);
+        if is_restored || (flags.only_deleted && present.is_some()) {
             return Ok(());
         }
-        if flags.until_rev > 0 && seen > flags.until_rev || self.deleted_since.contains(&key) {
+        let has_changed_since = flags.until_rev > 0 && mod_revision > flags.until_rev;
+        if has_changed_since || self.deleted_since.contains(&key) {
             self.conflicts += 1;
             let why = format!(": it has changed after revision {}", flags.until_rev);
             return print_step("conflict", &key, &why);
@@ -158,13 +163,13 @@ impl Plan {
             }
         };
         print_step(action, &key, "")?;
-        self.steps.push(Step { key, seen, request });
+        self.steps.push(Step { key, mod_revision, request });
         Ok(())
     }
 }
 
 /// Returns the number of steps whose guard failed.
-async fn carry_out(client: &Client, session: &Session, steps: &[Step]) -> Result<usize, Failure> {
+async fn execute(client: &Client, session: &Session, steps: &[Step]) -> Result<usize, Failure> {
     let mut refused = 0;
     let mut progress = Progress::new("keys written", steps.len());
     let mut batches: Vec<&[Step]> = steps.chunks(TXN_OPS_MAX).rev().collect();
@@ -192,6 +197,8 @@ async fn carry_out(client: &Client, session: &Session, steps: &[Step]) -> Result
             refused += 1;
             print_step("conflict", &step.key, why)?;
         } else {
+            // A failed transaction does not say which step is to blame. Halving it finds that
+            // step, and lets the others through.
             let (first, second) = batch.split_at(batch.len() / 2);
             batches.extend([second, first]);
         }
@@ -204,7 +211,7 @@ fn transaction(steps: &[Step]) -> TxnRequest {
         result: CompareResult::Equal.into(),
         target: CompareTarget::Mod.into(),
         key: step.key.clone(),
-        target_union: Some(TargetUnion::ModRevision(step.seen)),
+        target_union: Some(TargetUnion::ModRevision(step.mod_revision)),
         ..Default::default()
     };
     let write = |step: &Step| RequestOp { request: Some(step.request.clone()) };

@@ -23,7 +23,7 @@ use quorate_core::time::Time;
 use quorate_io_tokio::disk::{DataDir, MemberIdentity, wal};
 use quorate_io_tokio::units::show_bytes;
 
-use super::directory::Readable;
+use super::directory::ReadableDir;
 use super::status::hash_rows;
 use super::{Failure, source};
 
@@ -32,7 +32,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Checks a directory.
 pub(super) fn check(data_dir: &Path, wal_dir: &Path, timeout: Duration) -> Result<String, Failure> {
-    let readable = Readable::lock(data_dir, wal_dir, None, timeout)?;
+    let readable = ReadableDir::lock(data_dir, wal_dir, None, timeout)?;
     let mut found = Vec::new();
     let stored = check_store(&readable).map_err(|failure| found.push(failure.text)).ok();
     if let Err(failure) = check_log(&readable.dir, stored) {
@@ -45,7 +45,7 @@ pub(super) fn check(data_dir: &Path, wal_dir: &Path, timeout: Duration) -> Resul
     Err(Failure::new(format!("found problems in {}:\n  {found}", data_dir.display())))
 }
 
-fn check_store(readable: &Readable) -> Result<(SnapshotMetadata, Arc<dyn StateRead>), Failure> {
+fn check_store(readable: &ReadableDir) -> Result<(SnapshotMetadata, Arc<dyn StateRead>), Failure> {
     let rows = readable.rows()?;
     for table in Table::ALL {
         check_table(&*rows, table)?;

@@ -24,14 +24,14 @@ use super::owner::OwnerGuard;
 ///
 /// The store cannot be opened without writing to it. On a read-only volume, a temporary copy is
 /// opened instead.
-pub(super) struct Readable {
+pub(super) struct ReadableDir {
     /// This field comes first, so that it is dropped while the directory is locked.
     _owner: Option<OwnerGuard>,
     pub(super) dir: DataDir,
     copy: Option<TempDir>,
 }
 
-impl Readable {
+impl ReadableDir {
     /// Locks a data directory. The copy is made in the system's folder for temporary files or, if
     /// that fails, in the folder of the command's `output`.
     pub(super) fn lock(
@@ -146,7 +146,7 @@ pub(super) fn migrate(
             )));
         }
     }
-    let readable = Readable::lock_store(data_dir, timeout)?;
+    let readable = ReadableDir::lock_store(data_dir, timeout)?;
     let row = readable.rows()?.get(Table::Meta, meta::STORAGE_VERSION.as_bytes())?;
     let found = row.map(|row| String::from_utf8_lossy(&row).into_owned());
     let found = found.unwrap_or_else(|| CLUSTER_VERSION.to_owned());

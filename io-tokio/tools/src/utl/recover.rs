@@ -28,20 +28,21 @@ pub(super) fn recover(
     timeout: Duration,
 ) -> Result<String, Failure> {
     if is_dry_run {
-        let readable = directory::Readable::lock(data_dir, wal_dir, None, timeout)?;
+        let readable = directory::ReadableDir::lock(data_dir, wal_dir, None, timeout)?;
         let rows = readable.rows()?;
-        let stored = (stored_metadata(&*rows)?, rows);
-        let (identity, log, _) = wal::read(readable.dir.wal(), &stored.0)?;
-        let plan = plan(identity, &stored, &log.load(&stored.0)?, revisions)?;
+        let metadata = stored_metadata(&*rows)?;
+        let (identity, log, _) = wal::read(readable.dir.wal(), &metadata)?;
+        let plan = plan(identity, &metadata, &rows, &log.load(&metadata)?, revisions)?;
         return Ok(format!("would do this: {}\n\n{}", plan.describe(identity.member), BEFORE));
     }
     let dir = directory::lock(data_dir, wal_dir, timeout)?;
     let _owner = OwnerGuard::new(&dir);
     let store = Store::open(&dir.store())?;
-    let stored = (stored_metadata(&*store.snapshot())?, store.snapshot());
-    let (identity, log, mut writer) = wal::open(dir.wal(), &stored.0, wal::Settings::default())?;
-    let mut contents = log.load(&stored.0)?;
-    let plan = plan(identity, &stored, &contents, revisions)?;
+    let metadata = stored_metadata(&*store.snapshot())?;
+    let rows = store.snapshot();
+    let (identity, log, mut writer) = wal::open(dir.wal(), &metadata, wal::Settings::default())?;
+    let mut contents = log.load(&metadata)?;
+    let plan = plan(identity, &metadata, &rows, &contents, revisions)?;
     let text = plan.describe(identity.member);
     plan.carry_out(&mut writer, &mut contents)?;
     dir.forget_other_history()?;
@@ -50,7 +51,8 @@ pub(super) fn recover(
 
 fn plan(
     identity: MemberIdentity,
-    (metadata, snapshot): &(SnapshotMetadata, Arc<dyn StateRead>),
+    metadata: &SnapshotMetadata,
+    snapshot: &Arc<dyn StateRead>,
     log: &LogContents,
     revisions: Revisions,
 ) -> Result<Plan, Failure> {

@@ -25,7 +25,7 @@ pub(super) fn save(
     wal_dir: &Path,
     timeout: Duration,
 ) -> Result<String, Failure> {
-    let readable = directory::Readable::lock(data_dir, wal_dir, Some(path), timeout)?;
+    let readable = directory::ReadableDir::lock(data_dir, wal_dir, Some(path), timeout)?;
     let dir = &readable.dir;
     let rows = readable.rows()?;
     let stored = stored_metadata(&*rows)?;

@@ -150,7 +150,7 @@ impl HashKv {
 /// Hashes a snapshot, an etcd database, or the data directory of a stopped member.
 pub(super) fn hash_kv(path: &Path, revision: i64, timeout: Duration) -> Result<HashKv, Failure> {
     if path.is_dir() {
-        let readable = directory::Readable::lock_store(path, timeout)?;
+        let readable = directory::ReadableDir::lock_store(path, timeout)?;
         return hash_rows(readable.rows()?, revision);
     }
     let file = source::open_verified(path, timeout)?;

@@ -38,7 +38,7 @@ pub(super) fn usage(args: Prefixes, is_json: bool, timeout: Duration) -> Result<
     }
     let file = source::open_verified(&args.file, timeout)?;
     let store_bytes = file.bytes_paged();
-    let keys = Mvcc::open(Arc::new(Measured::new(file)?))?;
+    let keys = Mvcc::open(Arc::new(FileWithSizes::new(file)?))?;
     let mut answer = quorate_core::usage::prefixes(&keys.view(), &request, &[])?;
     answer.store_bytes = store_bytes;
     if is_json {
@@ -55,13 +55,13 @@ pub(super) fn usage(args: Prefixes, is_json: bool, timeout: Duration) -> Result<
 
 /// A file with the sizes of its records, from one scan. Each single read would take several pages
 /// from the disk.
-struct Measured {
+struct FileWithSizes {
     file: BoltFile,
     /// In the order of the rows.
     sizes: Vec<(RowKey, usize)>,
 }
 
-impl Measured {
+impl FileWithSizes {
     fn new(file: BoltFile) -> Result<Self, StorageFault> {
         let mut sizes = Vec::new();
         file.scan(Table::Key, &[], &[], &mut |key, record| {
@@ -73,7 +73,7 @@ impl Measured {
     }
 }
 
-impl StateRead for Measured {
+impl StateRead for FileWithSizes {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageFault> {
         self.file.get(table, key)
     }

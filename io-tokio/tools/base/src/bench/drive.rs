@@ -87,8 +87,11 @@ pub fn drive<W: Work>(
             for client in (number..load.clients).step_by(load.connections) {
                 let bench_run = bench_run.clone();
                 let all_stats = all_stats.clone();
-                let begin =
-                    Begin { shared: shared.clone(), make: make.clone(), client: client as u64 };
+                let begin = ClientStarter {
+                    shared: shared.clone(),
+                    make: make.clone(),
+                    client: client as u64,
+                };
                 let clients_all = load.clients;
                 clients.spawn_local(async move {
                     let client = begin.client().await.map_err(|status| format_status(&status))?;
@@ -113,7 +116,7 @@ pub(super) async fn all_of(tasks: &mut JoinSet<Outcome<()>>) -> Outcome<()> {
 }
 
 /// Starts a client, also after its connection broke.
-struct Begin<M> {
+struct ClientStarter<M> {
     shared: Rc<SharedConnection>,
     make: Arc<M>,
     client: u64,
@@ -125,7 +128,7 @@ struct Client<W> {
     work: W,
 }
 
-impl<W: Work, M: Fn(&Connection, u64) -> W> Begin<M> {
+impl<W: Work, M: Fn(&Connection, u64) -> W> ClientStarter<M> {
     async fn client(&self) -> Result<Client<W>, Status> {
         let connection = self.shared.connection();
         let mut work = (self.make)(&connection, self.client);
@@ -145,7 +148,7 @@ async fn repeat<W: Work, M: Fn(&Connection, u64) -> W>(
     bench_run: &BenchRun,
     all_stats: &RefCell<Vec<Stats>>,
     client: Client<W>,
-    begin: &Begin<M>,
+    begin: &ClientStarter<M>,
 ) {
     let mut client = Ok(client);
     while let Some(turn) = bench_run.turn().await {

@@ -129,7 +129,7 @@ impl Job {
             Self::Unsynced(unsynced) => {
                 unsynced.drive(target, load, bench_run).map(|(stats, _)| vec![stats])
             }
-            Self::Founding(plane) => plane.found(target, load, bench_run),
+            Self::Founding(plane) => plane.create_objects(target, load, bench_run),
             Self::Kubernetes(plane) => plane.run(target, load, bench_run),
         }
     }

@@ -14,14 +14,16 @@ pub(super) async fn show(bench_run: &BenchRun) {
     if !std::io::stderr().is_terminal() {
         return std::future::pending().await;
     }
-    let _clear = Clear;
-    let mut last = (Instant::now(), 0);
+    let _clear = ClearLineOnDrop;
+    let mut last_shown_at = Instant::now();
+    let mut last_taken = 0;
     loop {
         tokio::time::sleep(INTERVAL).await;
         let now = Instant::now();
         let taken = bench_run.taken();
-        let rate = (taken - last.1) as f64 / (now - last.0).as_secs_f64();
-        last = (now, taken);
+        let rate = (taken - last_taken) as f64 / (now - last_shown_at).as_secs_f64();
+        last_shown_at = now;
+        last_taken = taken;
         write(&format!("{CLEAR}{}", line(bench_run, taken, rate)));
     }
 }
@@ -38,9 +40,9 @@ fn line(bench_run: &BenchRun, taken: u64, rate: f64) -> String {
 }
 
 /// Clears the line when it is dropped.
-struct Clear;
+struct ClearLineOnDrop;
 
-impl Drop for Clear {
+impl Drop for ClearLineOnDrop {
     fn drop(&mut self) {
         write(CLEAR);
     }

@@ -66,8 +66,8 @@ fn manual(root: &clap::Command) -> Manual<'_> {
 }
 
 /// The runs that a command consists of.
-enum Course {
-    Once(Load, Plan),
+enum RunMode {
+    Single(Load, Plan),
     Trials(Trials),
 }
 
@@ -87,7 +87,7 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
         Some(command) if !is_help => command,
         _ => return reply(manual.help(&manual.locate(&words[1..]))),
     };
-    let course = match command {
+    let mode = match command {
         Command::Failover(flags) => {
             failover::check(flags, root, words)?;
             let json = create(&args.output.json)?;
@@ -95,9 +95,9 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
             write(json, &args.output.json, || Ok(results.to_json()))?;
             return reply(results.to_string());
         }
-        Command::Kubernetes(flags) => Course::Trials(Trials::of(flags, &args.size)?),
+        Command::Kubernetes(flags) => RunMode::Trials(Trials::of(flags, &args.size)?),
         _ => Plan::of(command, &args.size)
-            .and_then(|it| Ok(Course::Once(it.load(&args.size)?, it)))?,
+            .and_then(|plan| Ok(RunMode::Single(plan.load(&args.size)?, plan)))?,
     };
     let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
     named_cluster::check(matches, &args, has_terminal.then_some(ask))?;
@@ -108,13 +108,17 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
     let target = Arc::new(runtime.block_on(opening)?);
     let benchmark = matches.subcommand_name().unwrap_or_default();
     let report_of = |plan: &Plan, load: Load| {
-        let (seen, is_interrupted, seconds) = runtime.block_on(attend(plan, &target, &load))?;
-        let tracks = plan.tracks.iter().copied().zip(seen).collect();
+        let (stats, is_interrupted, seconds) =
+            runtime.block_on(run_with_progress(plan, &target, &load))?;
+        let tracks = plan.tracks.iter().copied().zip(stats).collect();
         Ok(Report { benchmark, target: &target, load, seconds, is_interrupted, tracks })
     };
-    let (report, verdict) = match course {
-        Course::Once(load, plan) => (report_of(&plan, load)?, None),
-        Course::Trials(it) => it.run(&runtime, &target, report_of).map(|it| (it.0, Some(it.1)))?,
+    let (report, verdict) = match mode {
+        RunMode::Single(load, plan) => (report_of(&plan, load)?, None),
+        RunMode::Trials(trials) => {
+            let (report, verdict) = trials.run(&runtime, &target, report_of)?;
+            (report, Some(verdict))
+        }
     };
     let last_line = verdict.as_ref().map(|verdict| format!("\n{verdict}\n")).unwrap_or_default();
     command_line::print((report::text::render(&report, &args.output) + &last_line).as_bytes())?;
@@ -125,7 +129,7 @@ fn run(root: &clap::Command, matches: &ArgMatches, words: &[OsString]) -> Result
 }
 
 /// Runs the load on other threads, shows progress, and stops on a signal.
-async fn attend(
+async fn run_with_progress(
     plan: &Plan,
     target: &Arc<Target>,
     load: &Load,
@@ -139,9 +143,9 @@ async fn attend(
     let target = target.clone();
     let load = *load;
     std::thread::spawn(move || {
-        let seen = job.run(&target, &load, &running);
+        let stats = job.run(&target, &load, &running);
         // Cannot fail: the receiver waits for this result.
-        let _ = done.send((seen, running.begun().elapsed()));
+        let _ = done.send((stats, running.begun().elapsed()));
     });
     let mut showing = Box::pin(progress::show(&bench_run));
     let outcome = loop {
@@ -156,8 +160,8 @@ async fn attend(
         }
     };
     drop(showing);
-    let (seen, took) = outcome.map_err(|_| Failure::new("the load generator panicked"))?;
-    Ok((seen.map_err(Failure::connection)?, is_interrupted, took.as_secs_f64()))
+    let (stats, took) = outcome.map_err(|_| Failure::new("the load generator panicked"))?;
+    Ok((stats.map_err(Failure::connection)?, is_interrupted, took.as_secs_f64()))
 }
 
 /// Creates an output file before the run, so that errors show at once.

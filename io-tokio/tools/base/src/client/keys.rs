@@ -54,6 +54,7 @@ impl Pages {
 
     /// Takes the answer to that request, and returns its keys.
     pub fn advance<'a>(&mut self, page: &'a RangeResponse) -> &'a [KeyValue] {
+        // Later pages are read at the revision of the first, so that all are of one snapshot.
         if self.next.revision <= 0 {
             self.next.revision = page.header.map_or(0, |header| header.revision);
         }
@@ -70,7 +71,7 @@ impl Pages {
     }
 }
 
-/// Copies a key, which would otherwise keep all that was read with it in memory.
+/// Copies a key out of its response, whose whole buffer it would otherwise keep in memory.
 pub fn copied(kv: &KeyValue) -> KeyValue {
     let [key, value] = [&kv.key, &kv.value].map(|bytes| Bytes::copy_from_slice(bytes));
     KeyValue { key, value, ..*kv }

@@ -1,4 +1,7 @@
-//! Keeps a lease alive.
+//! Keeps a lease alive, and tells its holder to stop before the lease can expire.
+//!
+//! The TTL is counted from the moment at which a grant or a renewal was sent, not from its answer.
+//! The server begins its own count later than that, so the holder always gives up first.
 
 use std::time::Duration;
 
@@ -13,34 +16,35 @@ use super::{CallError, Calls as _, Client, RETRY_PAUSE, Rpc, is_transient};
 pub const RENEWALS_PER_TTL: u32 = 3;
 /// Shortest time that a member gets for a renewal.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
-/// A holder gives up this part of the TTL early, so that it can stop before the next one begins.
+/// A holder gives up `ttl / MARGIN_DIVISOR` early, so that it can stop its work before another
+/// client gets the lock.
 const MARGIN_DIVISOR: u32 = 20;
 
 /// Renews one lease.
-pub struct Keeper<'a> {
+pub struct LeaseRenewer<'a> {
     client: &'a Client,
     id: i64,
     /// The TTL in the server's last answer.
     ttl: Duration,
     /// When the request for that answer was sent. The server's count of the TTL began no earlier.
-    renewed: Instant,
+    renewed_at: Instant,
 }
 
-impl<'a> Keeper<'a> {
+impl<'a> LeaseRenewer<'a> {
     /// Takes over a lease that exists. The first renewal tells its TTL.
-    pub fn of(client: &'a Client, id: i64) -> Self {
-        Self { client, id, ttl: Duration::ZERO, renewed: Instant::now() }
+    pub fn for_existing(client: &'a Client, id: i64) -> Self {
+        Self { client, id, ttl: Duration::ZERO, renewed_at: Instant::now() }
     }
 
     async fn grant(client: &'a Client, ttl: i64) -> Result<Self, CallError> {
-        let renewed = Instant::now();
+        let renewed_at = Instant::now();
         let granted = client.send_until_answered(&LeaseGrantRequest { ttl, id: 0 }).await?;
-        let mut keeper = Self { client, id: granted.id, ttl: seconds(granted.ttl), renewed };
+        let mut renewer = Self { client, id: granted.id, ttl: seconds(granted.ttl), renewed_at };
         // The grant may have waited through an outage that was longer than the TTL.
-        if renewed.elapsed() >= keeper.ttl / RENEWALS_PER_TTL {
-            keeper.renew().await?;
+        if renewed_at.elapsed() >= renewer.ttl / RENEWALS_PER_TTL {
+            renewer.renew().await?;
         }
-        Ok(keeper)
+        Ok(renewer)
     }
 
     /// Grants a lease, and waits with it for a lock or an election. Returns `None` if it expires.
@@ -50,19 +54,20 @@ impl<'a> Keeper<'a> {
         request: impl Fn(i64) -> R,
     ) -> Result<Option<(Self, R::Response)>, CallError> {
         loop {
-            let mut keeper = Self::grant(client, ttl).await?;
-            let request = request(keeper.id);
+            let mut renewer = Self::grant(client, ttl).await?;
+            let request = request(renewer.id);
             let answer = tokio::select! {
                 biased;
-                () = keeper.keep() => return Ok(None),
+                () = renewer.keep_alive() => return Ok(None),
                 answer = client.send_once(None, &request) => answer,
             };
             if !answer.as_ref().is_err_and(is_transient) {
-                return Ok(Some((keeper, answer?)));
+                return Ok(Some((renewer, answer?)));
             }
-            // The failed member may yet delete the key of this lease, so the next attempt needs
-            // another. A lease that cannot be revoked expires.
-            let _ = client.send_until_answered(&LeaseRevokeRequest { id: keeper.id }).await;
+            // The lock's key is named after the lease, and the failed member may still delete it
+            // when it abandons the call. So the next attempt needs a new lease. If this one cannot
+            // be revoked, it expires.
+            let _ = client.send_until_answered(&LeaseRevokeRequest { id: renewer.id }).await;
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -70,8 +75,8 @@ impl<'a> Keeper<'a> {
     /// Renews the lease, through any outage. Returns `None` if it has expired or was revoked.
     pub async fn renew(&mut self) -> Result<Option<LeaseKeepAliveResponse>, CallError> {
         // A member that hangs must leave time to renew the lease at another.
-        let is_limited = !self.ttl.is_zero() && self.client.endpoints().count() > 1;
-        let within = is_limited.then_some((self.ttl / RENEWALS_PER_TTL).max(ATTEMPT_MIN));
+        let has_time_limit = !self.ttl.is_zero() && self.client.endpoints().count() > 1;
+        let within = has_time_limit.then_some((self.ttl / RENEWALS_PER_TTL).max(ATTEMPT_MIN));
         let (answer, sent) = loop {
             let sent = Instant::now();
             match self.client.send_once(within, &LeaseKeepAliveRequest { id: self.id }).await {
@@ -80,24 +85,26 @@ impl<'a> Keeper<'a> {
             }
         };
         self.ttl = seconds(answer.ttl);
-        self.renewed = sent;
+        self.renewed_at = sent;
         Ok((answer.ttl > 0).then_some(answer))
     }
 
     /// Waits until the next renewal is due.
-    pub async fn pause(&self) {
-        sleep_until(self.renewed + self.ttl / RENEWALS_PER_TTL).await;
+    pub async fn wait_until_due(&self) {
+        sleep_until(self.renewed_at + self.ttl / RENEWALS_PER_TTL).await;
     }
 
     fn gives_up_at(&self) -> Instant {
-        self.renewed + (self.ttl - self.ttl / MARGIN_DIVISOR)
+        self.renewed_at + (self.ttl - self.ttl / MARGIN_DIVISOR)
     }
 
     /// Keeps the lease alive; returns before it can expire, or after it was revoked. It may be
     /// cancelled.
-    pub async fn keep(&mut self) {
+    pub async fn keep_alive(&mut self) {
         while Instant::now() < self.gives_up_at() {
-            self.pause().await;
+            self.wait_until_due().await;
+            // A renewal of a lease that is gone sets the TTL to zero, which ends this loop. After
+            // an error the renewal is still due, so only the sleep prevents a busy loop.
             if let Ok(Err(_)) = timeout_at(self.gives_up_at(), self.renew()).await {
                 sleep_until(self.gives_up_at().min(Instant::now() + ATTEMPT_MIN)).await;
             }
@@ -126,11 +133,12 @@ mod tests {
         let client = Client::new(connector, &server.endpoints(), None, limits).unwrap();
         let while_waiting = async || Instant::now();
 
-        let (keeper, asked) = tokio::join!(biased; Keeper::grant(&client, 600), while_waiting());
-        let mut keeper = keeper.unwrap();
-        assert!(keeper.gives_up_at() <= asked + seconds(570));
-        let (answer, asked) = tokio::join!(biased; keeper.renew(), while_waiting());
+        let (renewer, asked) =
+            tokio::join!(biased; LeaseRenewer::grant(&client, 600), while_waiting());
+        let mut renewer = renewer.unwrap();
+        assert!(renewer.gives_up_at() <= asked + seconds(570));
+        let (answer, asked) = tokio::join!(biased; renewer.renew(), while_waiting());
         assert_eq!(answer.unwrap().unwrap().ttl, 600);
-        assert!(keeper.gives_up_at() <= asked + seconds(570));
+        assert!(renewer.gives_up_at() <= asked + seconds(570));
     }
 }

@@ -4,7 +4,7 @@
 //! - Nothing here depends on a tool.
 //! - The tools decide by a server's [`Refusal`], and know its text only through [`text_of`].
 
-pub(crate) mod carried;
+pub(crate) mod connections;
 pub(crate) mod fitness;
 mod keys;
 mod lease;
@@ -16,7 +16,7 @@ mod session;
 pub mod watch;
 
 pub use keys::{Keys, PAGE_KEYS, Pages, copied, insert, key_after, prefix_range};
-pub use lease::{Keeper, RENEWALS_PER_TTL};
+pub use lease::{LeaseRenewer, RENEWALS_PER_TTL};
 pub(crate) use monitor::monitored;
 pub use quorate_core::error::Refusal;
 pub(crate) use quorate_io_tokio::client::internal::refusal_in;

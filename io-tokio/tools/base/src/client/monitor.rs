@@ -1,7 +1,7 @@
 //! Takes the client of a long-running tool away from a member that is silent or unfit.
 //!
 //! The monitor provides the client's sockets. It opens no new ones to an abandoned endpoint, and
-//! [breaks](super::carried) the others. Calls and streams then go on as after the crash of that
+//! [breaks](super::connections) the others. Calls and streams then go on as after the crash of that
 //! member.
 
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::sleep;
 
 use super::Client;
-use super::carried::Carried;
+use super::connections::TrackedConnection;
 use super::probe::{Probe, Settings};
 
 /// With this tick, a member is left after two seconds of silence.
@@ -80,19 +80,19 @@ impl Monitor {
 
 impl SocketSource for Monitor {
     fn dial<'a>(&'a self, place: &'a Address) -> Dialing<'a> {
-        let carrier = match self.probes().get(place) {
+        let endpoint_handle = match self.probes().get(place) {
             Some(probe) if probe.fitness.is_abandoned() => {
                 return async { Err(abandoned()) }.boxed();
             }
-            Some(probe) => probe.carrier(),
+            Some(probe) => probe.endpoint_handle(),
             None => return open_socket(place),
         };
         Box::pin(async move {
             let (io, port) = open_with_port(place).await?;
-            let carried = Arc::new(carrier.carry(port));
-            let watched = carried.clone();
-            let closing = async move { watched.until_reset().await }.boxed().fuse();
-            Ok(Box::new(Socket { io, carried, closing, _monitor: self.clone() }) as BoxedIo)
+            let tracked = Arc::new(endpoint_handle.register(port));
+            let resettable = tracked.clone();
+            let closing = async move { resettable.until_reset().await }.boxed().fuse();
+            Ok(Box::new(Socket { io, tracked, closing, _monitor: self.clone() }) as BoxedIo)
         })
     }
 }
@@ -111,7 +111,7 @@ fn abandoned() -> io::Error {
 /// A socket that fails once its endpoint is abandoned.
 struct Socket {
     io: BoxedIo,
-    carried: Arc<Carried>,
+    tracked: Arc<TrackedConnection>,
     closing: Fuse<BoxFuture<'static, ()>>,
     /// A stream may outlive its client, and still needs the probes.
     _monitor: Monitor,
@@ -142,7 +142,7 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.carried.note_sent();
+        self.tracked.note_sent();
         self.checked(context)?.poll_write(context, bytes)
     }
 

@@ -5,7 +5,8 @@
 //!        ^------ refused, as without a certificate --'
 //! ```
 //!
-//! A member logs each connection that it refuses, so those attempts become rare.
+//! A member logs each connection that it refuses, so the pause between such attempts grows. A tick
+//! is the interval between two probes. [`connections`](super::connections) explains outages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use super::carried::{Carrier, SharedWord, Trouble};
+use super::connections::{EndpointHandle, Outage, SharedProbeFacts};
 use super::fitness::{Condition, EndpointFitness};
 use super::watch::Requests;
 use super::{Refusal, refusal_in};
@@ -71,7 +72,7 @@ pub(crate) struct Report {
     /// Why there is no gRPC connection.
     pub(crate) error: Option<String>,
     /// The member's last report. It stays while the member is silent.
-    pub(crate) told: Arc<GatewayReport>,
+    pub(crate) gateway_report: Arc<GatewayReport>,
 }
 
 /// An endpoint that is probed until this is dropped.
@@ -82,25 +83,25 @@ pub(crate) struct Probe {
     pub(crate) report: Report,
     reports: watch::Receiver<Report>,
     settings: Settings,
-    word: SharedWord,
-    /// Changes in each tick in which the endpoint is in trouble.
-    trouble: watch::Sender<Option<Trouble>>,
+    facts: SharedProbeFacts,
+    /// Changes in each tick in which the endpoint has an outage.
+    outage: watch::Sender<Option<Outage>>,
     task: JoinHandle<()>,
 }
 
 impl Probe {
     pub(crate) fn start(url: Url, settings: Settings) -> Self {
         let (sender, reports) = watch::channel(Report::default());
-        let word = SharedWord::default();
+        let facts = SharedProbeFacts::default();
         let prober =
-            Prober { url, settings: settings.clone(), reports: sender, word: word.clone() };
+            Prober { url, settings: settings.clone(), reports: sender, facts: facts.clone() };
         Self {
             fitness: EndpointFitness::default(),
             report: Report::default(),
             reports,
             settings,
-            word,
-            trouble: watch::Sender::default(),
+            facts,
+            outage: watch::Sender::default(),
             task: tokio::spawn(prober.run()),
         }
     }
@@ -116,35 +117,38 @@ impl Probe {
     pub(crate) fn compare(&mut self, best: Condition) {
         self.fitness.compare(best);
         let has_better_member = best == Condition::Fit && self.fitness.has_long_been_worse();
-        self.word.lock().has_better_member = has_better_member;
-        self.trouble.send_if_modified(|known| {
-            *known = self.present_trouble();
+        self.facts.lock().has_better_member = has_better_member;
+        // An outage grows longer with each tick, so its connections must be woken each time to
+        // compare it with their thresholds. Without an outage they are left asleep.
+        self.outage.send_if_modified(|known| {
+            *known = self.current_outage();
             known.is_some()
         });
     }
 
-    fn present_trouble(&self) -> Option<Trouble> {
+    fn current_outage(&self) -> Option<Outage> {
         let tick = self.settings.tick;
-        let told = self.report.told.clone();
+        let gateway_report = self.report.gateway_report.clone();
         let duration = self.fitness.abandoned_ticks()? * tick;
         match self.fitness.condition() {
             // The member may have fallen silent up to two ticks before the probes count it.
             Condition::Silent => {
-                Some(Trouble { duration, unanswered_for: Some(duration + 2 * tick), told })
+                Some(Outage { duration, unanswered_for: Some(duration + 2 * tick), gateway_report })
             }
             Condition::Unfit if !self.settings.resets_unfit => None,
-            Condition::Unfit => Some(Trouble { duration, unanswered_for: None, told }),
-            _ => Some(Trouble::lasting()),
+            Condition::Unfit => Some(Outage { duration, unanswered_for: None, gateway_report }),
+            _ => Some(Outage::permanent()),
         }
     }
 
     /// Resets all connections, until the next comparison.
     pub(crate) fn reset_connections(&self) {
-        self.trouble.send_replace(Some(Trouble::lasting()));
+        self.outage.send_replace(Some(Outage::permanent()));
     }
 
-    pub(crate) fn carrier(&self) -> Carrier {
-        Carrier { word: self.word.clone(), trouble: self.trouble.subscribe() }
+    /// Returns a handle with which a new connection to this endpoint registers itself.
+    pub(crate) fn endpoint_handle(&self) -> EndpointHandle {
+        EndpointHandle { facts: self.facts.clone(), outage: self.outage.subscribe() }
     }
 }
 
@@ -158,7 +162,7 @@ struct Prober {
     url: Url,
     settings: Settings,
     reports: watch::Sender<Report>,
-    word: SharedWord,
+    facts: SharedProbeFacts,
 }
 
 impl Prober {
@@ -197,8 +201,13 @@ impl Prober {
     }
 
     fn report_error(&self, condition: Condition, error: String) {
-        let told = self.reports.borrow().told.clone();
-        self.reports.send_replace(Report { condition, identity: None, error: Some(error), told });
+        let gateway_report = self.reports.borrow().gateway_report.clone();
+        self.reports.send_replace(Report {
+            condition,
+            identity: None,
+            error: Some(error),
+            gateway_report,
+        });
     }
 
     /// Opens a connection, and ends it without a byte, which members do not log. The kernel accepts
@@ -217,13 +226,14 @@ impl Prober {
     /// Reports the member's health until the connection fails.
     async fn follow_health(&self, channel: Channel) {
         let mut identity = None;
-        while let Ok(Some((condition, told))) = timeout(ANSWER_MAX, self.ask_health(&channel)).await
+        while let Ok(Some((condition, gateway_report))) =
+            timeout(ANSWER_MAX, self.ask_health(&channel)).await
         {
             if identity.is_none() && condition != Condition::Learner {
                 identity = timeout(ANSWER_MAX, ask_identity(channel.clone())).await.ok().flatten();
             }
-            let told = Arc::new(told);
-            self.reports.send_replace(Report { condition, identity, error: None, told });
+            let gateway_report = Arc::new(gateway_report);
+            self.reports.send_replace(Report { condition, identity, error: None, gateway_report });
             let is_learner = condition == Condition::Learner;
             sleep(if is_learner { LEARNER_PAUSE } else { self.settings.tick }).await;
         }
@@ -234,7 +244,7 @@ impl Prober {
         let mut request = Request::new(HealthCheckRequest::default());
         // Without this, a member of etcd that is cut off says that it serves.
         request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-        let question = MetadataValue::from_bytes(&self.word.question().encode());
+        let question = MetadataValue::from_bytes(&self.facts.question().encode());
         request.metadata_mut().insert_bin(GATEWAY_QUESTION, question);
         let answer = HealthClient::new(channel.clone()).check(request).await;
         let metadata = answer.as_ref().map_or_else(Status::metadata, Response::metadata);

@@ -78,7 +78,8 @@ pub struct Follower<'a> {
     create: WatchCreateRequest,
     connection: Option<Connection>,
     answers: Option<Streaming<WatchResponse>>,
-    /// Whether the watch has broken since the last login.
+    /// Whether the watch has broken since the last login. Only then does a refused token cause a
+    /// new login, so that a lasting refusal is reported and not retried for ever.
     may_log_in: bool,
     progress: Progress,
 }
@@ -103,7 +104,7 @@ impl<'a> Follower<'a> {
                     }
                 }
                 Ok(answer) => {
-                    self.note(&answer);
+                    self.advance_start_revision(&answer);
                     if answer.canceled || !answer.created {
                         return Ok(answer);
                     }
@@ -142,7 +143,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Advances the revision at which the watch would resume.
-    fn note(&mut self, answer: &WatchResponse) {
+    fn advance_start_revision(&mut self, answer: &WatchResponse) {
         let last = answer.events.iter().filter_map(|event| event.kv.as_ref()).next_back();
         let seen = match (last, &answer.header) {
             (Some(kv), _) => kv.mod_revision,
@@ -150,7 +151,9 @@ impl<'a> Follower<'a> {
             (None, None) => return,
         };
         let wanted = &mut self.create.start_revision;
-        // The answer that confirms a watch may precede older events that were requested.
+        // The answer that confirms a watch has the current revision, but the older events that were
+        // requested come after it. To resume from its revision would skip them. A watch without a
+        // start revision does begin there, and must not resume from a later "now".
         if !answer.created || *wanted == 0 {
             *wanted = (*wanted).max(seen + 1);
         }

@@ -147,7 +147,7 @@ impl Manual<'_> {
         let unknown = invalid_subcommand(error);
         // `--help` is an ordinary flag here, so clap demands the operands beside it.
         let is_help = error.kind() == ErrorKind::MissingRequiredArgument && asks_for_help(words);
-        if is_help || unknown.is_some() && path.len() > 1 {
+        if is_help || (unknown.is_some() && path.len() > 1) {
             return Reply { out: self.help(&path), ..Reply::default() };
         }
         let text = match unknown {

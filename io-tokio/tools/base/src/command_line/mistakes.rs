@@ -124,7 +124,7 @@ fn operands_max(arg: &Arg) -> Option<usize> {
     let usage = arg.get_value_names()?.first()?.as_str();
     // A remark in parentheses, or another argument, may follow.
     let usage = usage.split('(').next()?.split("[--]").next()?.replace("[options]", "");
-    let is_bounded = usage.is_empty() || usage.contains(['<', '[']) && !usage.contains("...");
+    let is_bounded = usage.is_empty() || (usage.contains(['<', '[']) && !usage.contains("..."));
     let is_counted = is_bounded && !arg.is_last_set() && arg.get_id() != COUNTED_BY_COMMAND;
     is_counted.then(|| usage.matches(['<', '[']).count())
 }

@@ -10,11 +10,11 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::Failure;
 
 /// The caught signals, which no longer end the process.
-pub struct Ended(Vec<(SignalKind, Signal)>);
+pub struct TerminationSignals(Vec<(SignalKind, Signal)>);
 
 /// Catches SIGINT and SIGTERM.
-pub fn ended() -> Result<Ended, Failure> {
-    Ended(Vec::new()).and(SignalKind::interrupt())?.and(SignalKind::terminate())
+pub fn ended() -> Result<TerminationSignals, Failure> {
+    TerminationSignals(Vec::new()).and(SignalKind::interrupt())?.and(SignalKind::terminate())
 }
 
 /// Whether this process ignores SIGHUP, as `nohup` arranges.
@@ -26,7 +26,7 @@ pub(crate) fn is_hangup_ignored() -> bool {
     mask.and_then(|it| u128::from_str_radix(it.trim(), 16).ok()).is_some_and(|it| it & 1 == 1)
 }
 
-impl Ended {
+impl TerminationSignals {
     /// Also catches this signal.
     pub fn and(mut self, kind: SignalKind) -> Result<Self, Failure> {
         self.0.push((kind, signal(kind).map_err(|error| Failure::new(error.to_string()))?));

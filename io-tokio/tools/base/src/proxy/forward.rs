@@ -32,7 +32,7 @@ const USAGE_PACKAGE: &str = "/quorateusage.";
 
 /// The service that forwards calls.
 #[derive(Clone)]
-pub(super) struct Forward {
+pub(super) struct Forwarder {
     pub(super) members: Members,
     pub(super) namespace: Option<Namespace>,
     /// Largest message to a member, and largest from one.
@@ -48,7 +48,7 @@ pub(super) struct Counts {
     pub(super) failed: AtomicU64,
 }
 
-impl Forward {
+impl Forwarder {
     async fn forward(self, request: Request<Incoming>) -> Response<Body> {
         self.counts.forwarded.fetch_add(1, Ordering::Relaxed);
         match self.answer(request).await {
@@ -87,7 +87,7 @@ impl Forward {
         let body = Frames::to_member(body, self.sent_bytes_max, outgoing, refusal.clone());
         let client = self.members.now();
         let answer = if has_one_request(head.uri.path()) {
-            send_repeatedly(&client, head, only_message(body).await?).await?
+            send_with_failover(&client, head, only_message(body).await?).await?
         } else {
             send(&client, Request::from_parts(head, Body::new(body)), &refusal).await.answer?
         };
@@ -116,12 +116,13 @@ async fn only_message(mut body: Frames<Incoming>) -> Result<Bytes, Status> {
 }
 
 /// Offers a call to one member after the other. If all refuse it, it waits at the next one.
-async fn send_repeatedly(
+async fn send_with_failover(
     client: &Client,
     mut head: Parts,
     message: Bytes,
 ) -> Result<Response<Body>, Status> {
-    // A member would take the habits of the caller for those of the proxy.
+    // These headers tell a member how its client retries. That client is now the proxy, so the
+    // caller's would mislead it.
     head.headers.remove(header::USER_AGENT);
     head.headers.remove(REPEATS);
     let request = || Request::from_parts(head.clone(), Body::new(Full::new(message.clone())));
@@ -172,7 +173,7 @@ async fn send(client: &Client, request: Request<Body>, refusal: &Refusal) -> Att
     }
 }
 
-impl Service<Request<Incoming>> for Forward {
+impl Service<Request<Incoming>> for Forwarder {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;

@@ -49,7 +49,7 @@ use crate::client::Client;
 use crate::command_line::domain::Domain;
 use crate::command_line::flags::{self, duration};
 use crate::command_line::{self, Failure};
-use forward::{Counts, Forward};
+use forward::{Counts, Forwarder};
 use members::Members;
 use namespace::Namespace;
 use pages::Pages;
@@ -206,7 +206,7 @@ async fn run(start: &Start) -> Result<(), Failure> {
         Ok(given) if given > 0 => given,
         _ => usual,
     };
-    let forward = Forward {
+    let forward = Forwarder {
         members: members.clone(),
         namespace: Namespace::new(&start.namespace),
         sent_bytes_max: bytes(start.max_send_bytes, usize::MAX),

@@ -244,8 +244,9 @@ impl Cluster {
         if !variables.iter().any(|(name, value)| places.contains(name) && !value.is_empty()) {
             return Err(format!("the file does not set {}", places[0]));
         }
-        let value = |flag| variables.iter().find(|it| it.0 == environment::variable(flag));
-        if value("user").is_some_and(|it| !it.1.contains(':')) && value("password").is_none() {
+        let value = |flag| variables.iter().find(|(name, _)| *name == environment::variable(flag));
+        if value("user").is_some_and(|(_, user)| !user.contains(':')) && value("password").is_none()
+        {
             return Err("the user has no password; write ETCDCTL_USER=NAME:PASSWORD".into());
         }
         let variables = variables.into_iter().map(|(name, value)| (name.into(), value.into()));

@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
 use super::datacenters::{Registries, SourceArgs, list_each};
 use super::reader::Reader;
 use super::services::start_log;
-use super::state::{Address, Host, Listed, Maintenance, Name, Policy, list_all};
+use super::state::{Address, Host, ListedInstance, Maintenance, Name, Policy, list_all};
 use crate::client::Session;
 use crate::command_line::format::{Format, Table};
 use crate::command_line::{Failure, print};
@@ -79,7 +79,7 @@ pub async fn maintenance(command: Arguments, session: &Session) -> Result<(), Fa
 /// The instances of a cluster, before the command changes anything.
 struct Cluster {
     reader: Reader,
-    instances: Vec<Listed>,
+    instances: Vec<ListedInstance>,
     maintenance: Maintenance,
 }
 
@@ -110,15 +110,16 @@ impl Cluster {
     }
 
     /// The instances that an entry for this address would take out of service.
-    fn at(&self, address: &Address) -> Vec<&Listed> {
+    fn at(&self, address: &Address) -> Vec<&ListedInstance> {
         self.instances.iter().filter(|it| covers(address, it)).collect()
     }
 
     /// The address of the instance with this name, unless the name is a host.
     fn resolve(&self, given: Address) -> Address {
         let is_known = !self.at(&given).is_empty() || self.maintenance.0.contains_key(&given);
-        let is_named =
-            |it: &&Listed| given == Address { host: Host::Name(it.instance.name.clone()), port: 0 };
+        let is_named = |it: &&ListedInstance| {
+            given == Address { host: Host::Name(it.instance.name.clone()), port: 0 }
+        };
         let named = self.instances.iter().find(is_named).filter(|_| !is_known);
         named.map_or_else(|| given.clone(), |it| it.address.clone())
     }
@@ -194,7 +195,7 @@ impl Cluster {
 }
 
 /// Whether an instance is at this address, or on this host if the address has no port.
-fn covers(address: &Address, instance: &Listed) -> bool {
+fn covers(address: &Address, instance: &ListedInstance) -> bool {
     address.host == instance.address.host && [0, instance.address.port].contains(&address.port)
 }
 
@@ -202,7 +203,7 @@ fn key(address: &Address) -> String {
     format!("{}{address}", Maintenance::PREFIX)
 }
 
-fn report(address: &Address, state: &str, instances: Vec<&Listed>) -> String {
+fn report(address: &Address, state: &str, instances: Vec<&ListedInstance>) -> String {
     let lines = instances.into_iter().map(|it| format!("  {}\n", it.instance.name));
     format!("{address} {state}\n{}", lines.collect::<String>())
 }

@@ -5,7 +5,7 @@
 //!   other programs, their formats --^                    '----> render: files
 //! ```
 //!
-//! `state`, `dns`, and the machines of `register` decide; they do no I/O and read no clock.
+//! `state`, `dns`, and the state machines of `register` decide; they do no I/O and read no clock.
 
 mod datacenters;
 mod discover;

@@ -16,9 +16,9 @@ use crate::command_line::child::pid;
 static STATUSES: RwLock<()> = RwLock::const_new(());
 
 /// A shell that is killed with its children if it is dropped before its end.
-struct Running(Child);
+struct RunningShell(Child);
 
-impl Drop for Running {
+impl Drop for RunningShell {
     fn drop(&mut self) {
         if let Some(group) = pid(&self.0) {
             // It may just have ended.
@@ -62,7 +62,7 @@ pub(super) async fn run(line: &str, files: &[&Path], within: Duration) -> Result
         Some(Guard::start(&mut command).map_err(failed)?)
     };
     command.args(["-c", line, "sh"]).args(files).process_group(0);
-    let mut running = Running(command.spawn().map_err(failed)?);
+    let mut running = RunningShell(command.spawn().map_err(failed)?);
     match tokio::time::timeout(within, running.0.wait()).await {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(status.to_string()),

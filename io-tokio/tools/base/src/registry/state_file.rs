@@ -13,7 +13,7 @@ use tracing::{info, warn};
 
 use super::datacenters::{ReaderArgs, SourceArgs};
 use super::reader::{Reader, Shared};
-use super::state::Saved;
+use super::state::SavedRegistry;
 use crate::command_line::Failure;
 
 const FORMAT: &[u8] = b"quorate services 1\n";
@@ -48,7 +48,7 @@ impl StateFile {
         Ok(Self { path, version: 0, began: Instant::now(), saving: None, has_failed: false })
     }
 
-    pub(super) fn load(&self) -> Option<Saved> {
+    pub(super) fn load(&self) -> Option<SavedRegistry> {
         let path = self.path.display();
         match fs::read(&self.path).and_then(|bytes| decode(&bytes)) {
             Ok(saved) => {
@@ -135,13 +135,13 @@ fn folder() -> Option<PathBuf> {
     named("STATE_DIRECTORY").or_else(|| Some(users()?.join("quorate")))
 }
 
-fn decode(bytes: &[u8]) -> io::Result<Saved> {
+fn decode(bytes: &[u8]) -> io::Result<SavedRegistry> {
     let parts = bytes.strip_prefix(FORMAT).and_then(<[u8]>::split_first_chunk);
     let whole = parts.filter(|(sum, body)| crc32c::crc32c(body).to_le_bytes() == **sum);
-    Ok(Saved::decode(whole.ok_or_else(|| io::Error::other("the file is damaged"))?.1)?)
+    Ok(SavedRegistry::decode(whole.ok_or_else(|| io::Error::other("the file is damaged"))?.1)?)
 }
 
-fn write(path: &Path, saved: &Saved) -> io::Result<()> {
+fn write(path: &Path, saved: &SavedRegistry) -> io::Result<()> {
     let folder = std::path::absolute(path)?.with_file_name("");
     fs::create_dir_all(&folder)?;
     let body = saved.encode_to_vec();

@@ -1,4 +1,4 @@
-//! Forwards one connection, until it ends or is [reset](crate::client::carried).
+//! Forwards one connection, until it ends or is [reset](crate::client::connections).
 //!
 //! Data is sent on as soon as it arrives, in both directions (`TCP_NODELAY`). Otherwise the last
 //! bytes of a large answer wait for a delayed acknowledgement, 40 ms.
@@ -24,23 +24,24 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 pub(super) async fn accept(listener: &TcpListener) -> std::io::Result<TcpStream> {
     let (stream, _) = listener.accept().await?;
-    // Fails only if the client has gone already, which `carry` notices.
+    // Fails only if the client has gone already, which `forward` notices.
     let _ = stream.set_nodelay(true);
     Ok(stream)
 }
 
-pub(super) async fn carry(mut incoming: TcpStream, candidates: Vec<Candidate>) {
+pub(super) async fn forward(mut incoming: TcpStream, candidates: Vec<Candidate>) {
     let dial =
         |member: Candidate| async move { Some((connect(&member.place).await.ok()?, member)) };
     let attempts = candidates.into_iter().map(dial).collect();
     let Some((mut outgoing, member)) = first_success(attempts, HEAD_START).await else {
         return;
     };
-    let carried = member.carrier.carry(outgoing.local_addr().ok().map(|address| address.port()));
-    let mut client = InspectReader::new(&mut incoming, |_| carried.note_sent());
+    let tracked =
+        member.endpoint_handle.register(outgoing.local_addr().ok().map(|address| address.port()));
+    let mut client = InspectReader::new(&mut incoming, |_| tracked.note_sent());
     tokio::select! {
         biased;
-        () = carried.until_reset() => {}
+        () = tracked.until_reset() => {}
         // An error ends the connection as a close does.
         _ = tokio::io::copy_bidirectional(&mut client, &mut outgoing) => return,
     }

@@ -133,7 +133,7 @@ impl Members {
         found.into_iter().flatten().any(|address| {
             // Only an address of this machine can be bound.
             self.listen.contains(&address)
-                || own.ip().is_unspecified() && UdpSocket::bind((address.ip(), 0)).is_ok()
+                || (own.ip().is_unspecified() && UdpSocket::bind((address.ip(), 0)).is_ok())
         })
     }
 }

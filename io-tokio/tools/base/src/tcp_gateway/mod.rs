@@ -12,7 +12,7 @@
 //!
 //! Invariants
 //! - A connection goes to one member until either side closes it, or until that member is silent
-//!   while another does better. Then both sides are reset. A living member that cannot serve sends
+//!   while another does better. Then both sides are reset. A running member that cannot serve sends
 //!   its clients away itself.
 //! - If no member can be reached, connections are closed.
 //! - At most `CONNECTIONS_MAX` connections are forwarded at a time; others wait in the system's
@@ -58,7 +58,7 @@ use crate::command_line::connection_args::ask_identity;
 use crate::command_line::domain::Domain;
 use crate::command_line::flags::{self, duration};
 use crate::command_line::{self, Failure, signals};
-use connection::{DIAL_MAX, accept, carry};
+use connection::{DIAL_MAX, accept, forward};
 use members::Members;
 use pool::Pool;
 use roster::Roster;
@@ -293,7 +293,7 @@ async fn serve(listener: &TcpListener, pool: &RefCell<Pool>) {
         };
         let candidates = pool.borrow_mut().candidates();
         tokio::spawn(async move {
-            carry(incoming, candidates).await;
+            forward(incoming, candidates).await;
             drop(place);
         });
     }

@@ -11,7 +11,7 @@ use quorate_io_tokio::address::{Address, Url};
 use tracing::{info, warn};
 
 use super::roster::{Listing, Roster};
-use crate::client::carried::Carrier;
+use crate::client::connections::EndpointHandle;
 use crate::client::fitness::Condition;
 use crate::client::probe::{Probe, Settings};
 
@@ -36,7 +36,7 @@ struct Remote {
 /// An endpoint for a new connection.
 pub(super) struct Candidate {
     pub(super) place: Address,
-    pub(super) carrier: Carrier,
+    pub(super) endpoint_handle: EndpointHandle,
 }
 
 impl Pool {
@@ -105,9 +105,9 @@ impl Pool {
         let rank = |url: &Url| {
             let condition = self.condition(url);
             let priority = self.roster.entries[url].priority;
-            let revision = self.remotes[url].probe.report.told.revision;
+            let revision = self.remotes[url].probe.report.gateway_report.revision;
             let revision = (condition == Condition::Unfit).then_some(revision);
-            (Reverse((condition, revision)), priority, self.roster.is_detour(url))
+            (Reverse((condition, revision)), priority, self.roster.may_be_load_balancer(url))
         };
         let mut urls: Vec<_> = self.usable().collect();
         urls.sort_by_key(|url| rank(url));
@@ -117,7 +117,7 @@ impl Pool {
         }
         let candidate = |url: &Url| Candidate {
             place: url.place.clone(),
-            carrier: self.remotes[url].probe.carrier(),
+            endpoint_handle: self.remotes[url].probe.endpoint_handle(),
         };
         urls.into_iter().map(candidate).collect()
     }
@@ -154,7 +154,7 @@ impl Remote {
 fn pick(weights: &[u16], turn: usize) -> usize {
     let weightless: Vec<_> = (0..weights.len()).filter(|index| weights[*index] == 0).collect();
     let total: u32 = weights.iter().copied().map(u32::from).sum();
-    if total == 0 || !weightless.is_empty() && rand::random_ratio(1, WEIGHTLESS_ONE_OF) {
+    if total == 0 || (!weightless.is_empty() && rand::random_ratio(1, WEIGHTLESS_ONE_OF)) {
         return weightless[turn % weightless.len()];
     }
     let drawn = rand::random_range(0..total);

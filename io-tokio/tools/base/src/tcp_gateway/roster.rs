@@ -57,12 +57,16 @@ impl Roster {
         let mut counts = BTreeMap::<u64, usize>::new();
         for (url, entry) in &mut self.entries {
             entry.present = identity_at(url);
-            let has_say = !entry.has_left && (entry.is_given || entry.accepted.is_some());
-            let counted = entry.present.filter(|it| has_say || Some(it.cluster) == self.cluster);
+            let may_vote_for_other_cluster =
+                !entry.has_left && (entry.is_given || entry.accepted.is_some());
+            let counted = entry
+                .present
+                .filter(|it| may_vote_for_other_cluster || Some(it.cluster) == self.cluster);
             if let Some(identity) = counted {
                 *counts.entry(identity.cluster).or_default() += 1;
             }
         }
+        // A tie keeps the present cluster.
         let most = counts.into_iter().max_by_key(|&(id, count)| (count, Some(id) == self.cluster));
         self.cluster = most.map(|(id, _)| id).or(self.cluster);
         for entry in self.entries.values_mut() {
@@ -101,12 +105,13 @@ impl Roster {
     /// Whether it may get connections.
     pub(super) fn is_usable(&self, url: &Url) -> bool {
         let entry = &self.entries[url];
-        !self.is_foreign(url) && (entry.present.is_some() || entry.is_given && !entry.has_left)
+        let is_given_member = entry.is_given && !entry.has_left;
+        !self.is_foreign(url) && (entry.present.is_some() || is_given_member)
     }
 
     /// Whether the member that answers there also answers at a URL of its own. The endpoint may
     /// then be a load balancer, whose probe says nothing about the members of other connections.
-    pub(super) fn is_detour(&self, url: &Url) -> bool {
+    pub(super) fn may_be_load_balancer(&self, url: &Url) -> bool {
         let entry = &self.entries[url];
         // A weight says that DNS names single members.
         if entry.is_listed || entry.weight > 0 || entry.present.is_none() {
@@ -161,15 +166,15 @@ mod tests {
     fn load_balancer_is_a_detour_while_its_member_answers_directly() {
         let mut roster = given(&[8]);
         list(&mut roster, &[1, 2]);
-        let mut is_detour = |reachable: &[u16]| {
+        let mut may_be_load_balancer = |reachable: &[u16]| {
             let answers = |at: &Url| reachable.iter().any(|port| url(*port) == *at);
             let member = |at: &Url| if *at == url(2) { 2 } else { 1 };
             let identity = |at: &Url| Identity { cluster: 7, member: member(at) };
             roster.handle_identities(|at| answers(at).then(|| identity(at)));
-            [1, 2, 8].map(|port| roster.is_detour(&url(port)))
+            [1, 2, 8].map(|port| roster.may_be_load_balancer(&url(port)))
         };
-        assert_eq!(is_detour(&[1, 2, 8]), [false, false, true]);
-        assert_eq!(is_detour(&[2, 8]), [false; 3]);
+        assert_eq!(may_be_load_balancer(&[1, 2, 8]), [false, false, true]);
+        assert_eq!(may_be_load_balancer(&[2, 8]), [false; 3]);
     }
 
     #[test]

@@ -146,7 +146,7 @@ fn choose<'a>(args: &Arguments, views: &'a Views) -> Result<&'a View, Obstacle> 
 }
 
 fn find_named<'a>(word: &str, views: &'a Views) -> Result<&'a View, Obstacle> {
-    let is_meant = |name: &str, id: u64| name == word || id != 0 && format!("{id:x}") == word;
+    let is_meant = |name: &str, id: u64| name == word || (id != 0 && format!("{id:x}") == word);
     let answers = |view: &&View| is_meant(&view.status.leaderless_name, view.status.leaderless_id);
     let mut found: Vec<&View> = views.answered.iter().filter(answers).collect();
     // An empty machine may have taken the name over.

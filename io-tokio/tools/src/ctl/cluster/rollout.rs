@@ -111,7 +111,8 @@ impl Rollout {
         if pod.health == Health::Down {
             return true;
         }
-        // A ready minority owes its quorum to a member that is not ready yet.
+        // If only a minority is ready, its quorum includes a member that is not ready yet. That may
+        // be this one, so stopping it could cost the quorum.
         let is_needed = (1..=pods.len() / 2).contains(&ready);
         !is_needed && others().all(|other| other.health != Health::Down)
     }

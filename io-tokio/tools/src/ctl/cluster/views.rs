@@ -60,7 +60,7 @@ pub(super) async fn best(session: &Session) -> Result<QuorateClusterStatus, Fail
             warn_of_other_secret(&client.secret_fingerprints(), &status.secret_fingerprints);
             return Ok(status.clone());
         }
-        if views.are_all_refused() || views.answered.is_empty() && since.elapsed() >= within {
+        if views.are_all_refused() || (views.answered.is_empty() && since.elapsed() >= within) {
             return Err(Failure::new(views.failures()));
         }
         sleep(POLL_INTERVAL).await;

@@ -13,9 +13,9 @@ use tonic::Code;
 
 use super::Program;
 use super::flags::LIMITS;
-use super::process::{self, Local};
+use super::process::{self, LocalProcess};
 use super::record::{OldMember, Record};
-use super::survey::{ANSWER_MAX, Seen, Survey};
+use super::survey::{ANSWER_MAX, Survey, SurveyedMember};
 use crate::client::{CallError, Calls as _, Client};
 
 /// The calls to the members of one cluster.
@@ -55,7 +55,8 @@ impl Check<'_> {
         let urls = listed.flat_map(|url| Url::parse(url)).chain(self.client.urls());
         let places = urls.map(|url| url.place.to_string()).collect();
         let found = Record::find(*cluster, &places);
-        let old: Vec<&Seen> = members.iter().filter(|it| it.runs(Program::Etcd)).collect();
+        let old: Vec<&SurveyedMember> =
+            members.iter().filter(|it| it.runs(Program::Etcd)).collect();
         let Some(source) = old.iter().min_by_key(|member| member.is_learner) else { return found };
         let mut record =
             found.filter(|it| it.cluster == *cluster && !it.is_done).unwrap_or_default();
@@ -75,7 +76,11 @@ impl Check<'_> {
     }
 
     /// A member's hash with its compaction, and its newest revision.
-    async fn hash_of(&self, member: &Seen, revision: i64) -> Result<((u32, i64), i64), CallError> {
+    async fn hash_of(
+        &self,
+        member: &SurveyedMember,
+        revision: i64,
+    ) -> Result<((u32, i64), i64), CallError> {
         let at = self.client.at(&member.url);
         let answer = at.send_once(self.within, &HashKvRequest { revision }).await?;
         let newest = answer.header.map_or(0, |header| header.revision);
@@ -120,7 +125,11 @@ impl Check<'_> {
     }
 
     /// Both outcomes are the rest of a sentence that begins with the member.
-    async fn compare(&self, member: &Seen, record: &mut Record) -> Result<String, String> {
+    async fn compare(
+        &self,
+        member: &SurveyedMember,
+        record: &mut Record,
+    ) -> Result<String, String> {
         let mut parts = vec![("cluster ID", true)];
         if !member.is_learner {
             parts.push(("revision", true));
@@ -146,7 +155,11 @@ impl Check<'_> {
 
     /// Returns whether the hashes were compared. Clients can raise the revision of wrong data and
     /// compact it, so a member that has once had such data needs more than its revision.
-    async fn compare_keys(&self, member: &Seen, record: &mut Record) -> Result<bool, String> {
+    async fn compare_keys(
+        &self,
+        member: &SurveyedMember,
+        record: &mut Record,
+    ) -> Result<bool, String> {
         let revision = self.revision_of(member).await?;
         if revision < record.revision {
             record.doubted.insert(member.id);
@@ -167,7 +180,7 @@ impl Check<'_> {
         }
     }
 
-    async fn revision_of(&self, member: &Seen) -> Result<i64, String> {
+    async fn revision_of(&self, member: &SurveyedMember) -> Result<i64, String> {
         let at = self.client.at(&member.url);
         let silent = |error: CallError| format!("does not answer: {error}");
         // The record may be newer than the survey.
@@ -180,7 +193,7 @@ impl Check<'_> {
     /// Returns `None` if the hashes cannot be compared, as after a compaction in between.
     async fn has_equal_hash(
         &self,
-        member: &Seen,
+        member: &SurveyedMember,
         newest: i64,
         record: &Record,
     ) -> Result<Option<bool>, String> {
@@ -202,7 +215,7 @@ impl Check<'_> {
 
 const WRONG_DATA: &str = "stop Quorate there, and start it with the --data-dir that was adopted";
 
-fn note_member(old: &mut OldMember, member: &Seen) {
+fn note_member(old: &mut OldMember, member: &SurveyedMember) {
     old.is_learner = member.is_learner;
     old.peer_urls = member.peer_urls.iter().cloned().collect();
     old.client_urls = member.client_urls.iter().cloned().collect();
@@ -214,7 +227,7 @@ fn note_member(old: &mut OldMember, member: &Seen) {
     }
 }
 
-fn needs_certificates(local: &Local) -> Option<bool> {
+fn needs_certificates(local: &LocalProcess) -> Option<bool> {
     Some(local.review().ok()?.settings.ok()?.client_security.must_clients_prove())
 }
 
@@ -230,7 +243,7 @@ fn compare_auth(is_on: Option<bool>, was_on: Option<bool>) -> Result<bool, Strin
     }
 }
 
-fn compare_place(member: &Seen, old: &OldMember) -> Result<(), String> {
+fn compare_place(member: &SurveyedMember, old: &OldMember) -> Result<(), String> {
     if member.is_learner && !old.is_learner {
         return Err("is a learner, but it was a voter in etcd: see `member promote`".to_owned());
     }
@@ -250,7 +263,7 @@ fn compare_place(member: &Seen, old: &OldMember) -> Result<(), String> {
     Ok(())
 }
 
-fn compare_limits(member: &Seen, old: &OldMember) -> Result<(), String> {
+fn compare_limits(member: &SurveyedMember, old: &OldMember) -> Result<(), String> {
     for (flag, before) in &old.limits {
         if let Some(now) = member.flags.number(flag).filter(|now| now < before) {
             return Err(format!("has --{flag}={now}, but etcd had {before}: give it that value"));
@@ -259,7 +272,7 @@ fn compare_limits(member: &Seen, old: &OldMember) -> Result<(), String> {
     Ok(())
 }
 
-fn compare_listeners(local: Option<&Local>, old: &OldMember) -> Result<bool, String> {
+fn compare_listeners(local: Option<&LocalProcess>, old: &OldMember) -> Result<bool, String> {
     let Some((local, before)) = local.zip(old.listeners.as_ref()) else { return Ok(false) };
     if local.listeners != *before {
         let now = process::list(&local.listeners);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use quorate_core::membership::check_etcd_version;
 use quorate_io_tokio::address::Url;
 
-use super::hashes::Keys;
-use super::survey::{Seen, Survey};
+use super::hashes::KeyComparison;
+use super::survey::{Survey, SurveyedMember};
 use super::{Program, flags};
 
 /// Checks that each etcd can share a cluster with Quorate.
@@ -35,14 +35,16 @@ pub(super) fn check_cluster(survey: &Survey, to: Program) -> Result<(), String> 
         return Err(silence(silent));
     }
     match &survey.keys {
-        Keys::Equal => flags::check_shown(survey, to),
-        Keys::Different => Err("members have different keys; see `endpoint hashkv`".to_owned()),
-        Keys::Unknown(why) => Err(format!("the members' keys cannot be compared: {why}")),
+        KeyComparison::Equal => flags::check_shown(survey, to),
+        KeyComparison::Different => {
+            Err("members have different keys; see `endpoint hashkv`".to_owned())
+        }
+        KeyComparison::Unknown(why) => Err(format!("the members' keys cannot be compared: {why}")),
     }
 }
 
 /// Says why a member has no status.
-pub(super) fn silence(member: &Seen) -> String {
+pub(super) fn silence(member: &SurveyedMember) -> String {
     match &member.error {
         Some(error) => format!("member {} does not answer: {error}", member.name),
         None => format!("member {:x} has not started; start it, or remove it", member.id),
@@ -87,7 +89,7 @@ pub(super) fn check_addition(
 }
 
 /// Checks that Quorate can start in place of a member that runs etcd.
-pub(super) fn check_adoption(member: &Seen) -> Result<(), String> {
+pub(super) fn check_adoption(member: &SurveyedMember) -> Result<(), String> {
     member.flags.check_accepted().map_err(|why| {
         format!("Quorate would refuse the flags of {}; restart etcd without it: {why}", member.name)
     })

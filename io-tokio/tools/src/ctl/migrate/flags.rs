@@ -24,8 +24,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::Program;
-use super::process::Local;
-use super::survey::{ANSWER_MAX, Seen, Survey, page};
+use super::process::LocalProcess;
+use super::survey::{ANSWER_MAX, Survey, SurveyedMember, page};
 use crate::client::{Calls as _, Client, Session};
 use crate::command_line::Failure;
 
@@ -60,7 +60,7 @@ struct Vars {
 
 impl Flags {
     /// Asks a member for its flags. Its process has them too, if the pages are at another port.
-    pub(super) async fn ask(client: &Client, url: &str, local: Option<&Local>) -> Self {
+    pub(super) async fn ask(client: &Client, url: &str, local: Option<&LocalProcess>) -> Self {
         let vars = page(client, url, "/debug/vars").await.unwrap_or_default();
         let words = serde_json::from_str::<Vars>(&vars).ok();
         let words = words.map(|vars| vars.cmdline.into_iter().skip(1).collect());
@@ -76,8 +76,8 @@ impl Flags {
     }
 
     /// Adds what an etcd on this machine has from its variables, its file and its defaults.
-    fn add_hidden(&mut self, etcd: Option<&Local>) {
-        let Some(Ok(cli::Review { flags, .. })) = etcd.map(Local::review) else { return };
+    fn add_hidden(&mut self, etcd: Option<&LocalProcess>) {
+        let Some(Ok(cli::Review { flags, .. })) = etcd.map(LocalProcess::review) else { return };
         let all = Self::parse(vec![
             format!("--{TIMEOUT}={}", flags.election_timeout),
             format!("--heartbeat-interval={}", flags.heartbeat_interval),
@@ -178,7 +178,8 @@ pub(super) fn check_shown(survey: &Survey, to: Program) -> Result<(), String> {
     }
     // If the limit that is not shown is the higher one, members of Quorate stop by themselves
     // before it matters. They cannot notice a lower one.
-    let is_hidden = |it: &&Seen| it.status.is_some() && it.flags.number(LEARNERS).is_none();
+    let is_hidden =
+        |it: &&SurveyedMember| it.status.is_some() && it.flags.number(LEARNERS).is_none();
     let raised = shown(LEARNERS).find(|(_, limit)| *limit > 1);
     if let Some(((member, limit), hidden)) = raised.zip(survey.members.iter().find(is_hidden)) {
         return Err(format!(
@@ -187,13 +188,15 @@ pub(super) fn check_shown(survey: &Survey, to: Program) -> Result<(), String> {
             member.name, hidden.name
         ));
     }
-    let (new, old): (Vec<&Seen>, Vec<&Seen>) = survey.members.iter().partition(|it| it.runs(to));
+    let (new, old): (Vec<&SurveyedMember>, Vec<&SurveyedMember>) =
+        survey.members.iter().partition(|it| it.runs(to));
     new.iter().try_for_each(|new| old.iter().try_for_each(|old| check_successor(new, old)))
 }
 
 /// Checks that a new member serves the clients that an old one serves.
-fn check_successor(new: &Seen, old: &Seen) -> Result<(), String> {
-    let has_plain_url = |member: &Seen| member.client_urls.iter().any(|it| it.starts_with("http:"));
+fn check_successor(new: &SurveyedMember, old: &SurveyedMember) -> Result<(), String> {
+    let has_plain_url =
+        |member: &SurveyedMember| member.client_urls.iter().any(|it| it.starts_with("http:"));
     if has_plain_url(new) && !old.client_urls.is_empty() && !has_plain_url(old) {
         let new = &new.name;
         let old = &old.name;
@@ -256,7 +259,7 @@ async fn shortest_lease(member: &Client) -> Result<u64, Failure> {
 }
 
 /// Names two members with different values, if there are any.
-fn difference<'a>(mut values: impl Iterator<Item = (&'a Seen, u64)>) -> Option<String> {
+fn difference<'a>(mut values: impl Iterator<Item = (&'a SurveyedMember, u64)>) -> Option<String> {
     let (first, expected) = values.next()?;
     let (other, found) = values.find(|(_, value)| *value != expected)?;
     Some(format!("{expected} on {} and {found} on {}", first.name, other.name))

@@ -31,7 +31,7 @@ use super::member::{added, check_url, split};
 use crate::client::{Calls as _, Session};
 use crate::command_line::{self, Failure};
 use step::Step;
-use survey::{Seen, Survey};
+use survey::{Survey, SurveyedMember};
 
 /// What `--help` says.
 pub(super) const ABOUT: &str = "\
@@ -197,7 +197,7 @@ fn instructions(step: &Step, survey: &Survey, args: &Arguments) -> Vec<String> {
 }
 
 /// How a member is replaced in place.
-fn adoption(member: &Seen, voters: usize) -> Vec<String> {
+fn adoption(member: &SurveyedMember, voters: usize) -> Vec<String> {
     let stops = if voters < 3 && !member.is_learner { "; the cluster stops with it" } else { "" };
     let again = format!("{QUORATE_CTL} migrate --in-place");
     let examine = format!("run `{again}` there as root, to examine its settings and its disk");
@@ -223,7 +223,7 @@ fn numbered(steps: impl IntoIterator<Item = String>) -> Vec<String> {
 }
 
 /// The command that adopts a member, with its own paths as far as they are known.
-fn adopt_command(member: &Seen) -> String {
+fn adopt_command(member: &SurveyedMember) -> String {
     let argument = |flag| member.flags.argument(flag).map(PathBuf::from);
     let shown = || {
         (argument("data-dir").unwrap_or("DATA-DIR".into()), argument("wal-dir").unwrap_or_default())

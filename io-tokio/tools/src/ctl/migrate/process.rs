@@ -12,7 +12,7 @@ use quorate_io_tokio::platform::{self, Process};
 
 /// A process that has a member's log open. Its paths are those that it sees itself.
 #[derive(Clone, Debug)]
-pub(super) struct Local {
+pub(super) struct LocalProcess {
     pub(super) pid: i32,
     pub(super) identity: MemberIdentity,
     /// Its arguments, without the program.
@@ -27,15 +27,15 @@ pub(super) struct Local {
 }
 
 /// Finds those of all processes that this user may examine.
-pub(super) fn find_all() -> Vec<Local> {
-    platform::processes_with(is_segment).into_iter().filter_map(Local::of).collect()
+pub(super) fn find_all() -> Vec<LocalProcess> {
+    platform::processes_with(is_segment).into_iter().filter_map(LocalProcess::of).collect()
 }
 
 fn is_segment(path: &Path) -> bool {
     path.extension().is_some_and(|it| it == "wal")
 }
 
-impl Local {
+impl LocalProcess {
     fn of(process: Process) -> Option<Self> {
         let segment = process.open_files.iter().find(|path| is_segment(path))?;
         let wal_dir = segment.parent()?.to_owned();

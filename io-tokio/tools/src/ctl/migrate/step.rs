@@ -11,7 +11,7 @@
 
 use super::checks::{check_addition, check_adoption, check_cluster, check_releases, silence};
 use super::flags::INITIAL_MEMBERS;
-use super::survey::{Seen, Survey};
+use super::survey::{Survey, SurveyedMember};
 use super::{Arguments, Program};
 
 /// A step. IDs are those of members.
@@ -72,6 +72,7 @@ pub(super) fn next(survey: &Survey, args: &Arguments) -> Result<Step, String> {
         };
     }
     let voters = survey.voters().count();
+    // The leader is replaced last, so that leadership moves only once.
     let old = survey.voters().filter(|one| !one.runs(to)).min_by_key(|one| one.is_leader());
     let size = match args.size {
         Some(size) => size.get(),
@@ -83,12 +84,18 @@ pub(super) fn next(survey: &Survey, args: &Arguments) -> Result<Step, String> {
         _ if voters <= size => {
             check_addition(survey, to, &args.name, &args.peer_urls).map(|()| Step::Add)
         }
-        Some(member) => Ok(hand_over(survey, member, to).unwrap_or(Step::Remove(member.id))),
+        Some(member) => {
+            Ok(transfer_leadership(survey, member, to).unwrap_or(Step::Remove(member.id)))
+        }
         None => Err(format!("there are more members than --size {size}; choose one with --member")),
     }
 }
 
-fn next_in_place(survey: &Survey, to: Program, chosen: Option<&Seen>) -> Result<Step, String> {
+fn next_in_place(
+    survey: &Survey,
+    to: Program,
+    chosen: Option<&SurveyedMember>,
+) -> Result<Step, String> {
     if let Some(silent) = survey.members.iter().find(|member| member.status.is_none()) {
         return Err(silence(silent));
     }
@@ -97,14 +104,14 @@ fn next_in_place(survey: &Survey, to: Program, chosen: Option<&Seen>) -> Result<
     // The member on this machine is the one that was examined.
     let next = old.min_by_key(|member| (member.is_leader(), member.local.is_none()));
     Ok(match next.map(|next| chosen.unwrap_or(next)) {
-        Some(member) => hand_over(survey, member, to).unwrap_or(Step::Adopt(member.id)),
+        Some(member) => transfer_leadership(survey, member, to).unwrap_or(Step::Adopt(member.id)),
         None => Step::Nothing,
     })
 }
 
 /// Finds a member by its ID, or by its name if no other has it.
-fn find<'a>(survey: &'a Survey, name: &str) -> Result<&'a Seen, String> {
-    let is_meant = |one: &&Seen| one.name == name || format!("{:x}", one.id) == name;
+fn find<'a>(survey: &'a Survey, name: &str) -> Result<&'a SurveyedMember, String> {
+    let is_meant = |one: &&SurveyedMember| one.name == name || format!("{:x}", one.id) == name;
     match survey.members.iter().filter(is_meant).collect::<Vec<_>>()[..] {
         [member] => Ok(member),
         [] => Err(format!("no member has the name or ID {name}")),
@@ -113,7 +120,7 @@ fn find<'a>(survey: &'a Survey, name: &str) -> Result<&'a Seen, String> {
 }
 
 /// Moves leadership away from a member that is about to go, if possible to one that stays.
-fn hand_over(survey: &Survey, member: &Seen, to: Program) -> Option<Step> {
+fn transfer_leadership(survey: &Survey, member: &SurveyedMember, to: Program) -> Option<Step> {
     let others = survey.voters().filter(|other| other.id != member.id && member.is_leader());
     let successor = others.min_by_key(|other| !other.runs(to))?;
     Some(Step::MoveLeader { from: member.url.clone(), to: successor.id })
@@ -121,16 +128,18 @@ fn hand_over(survey: &Survey, member: &Seen, to: Program) -> Option<Step> {
 
 /// The number of voting members to end with, if the operator has not said it.
 ///
-/// An even number comes from the last addition, or from a removal that made room. To take the
-/// latter for the former would shrink three members to one. The lists that members were started
-/// with tell them apart: after an addition, the new member's is the longest and names all.
+/// An even number of voters means that one was just added, or that one was removed to make room.
+/// Mistaking a removal for an addition would shrink three members to one. The members'
+/// `--initial-cluster` tells the cases apart: after an addition, the new member's names all voters,
+/// and no other member's is longer.
 fn infer_size(survey: &Survey, to: Program) -> Result<usize, String> {
     let voters = survey.voters().count();
     if !voters.is_multiple_of(2) {
         return Ok(voters);
     }
-    let listed = |member: &Seen| member.flags.number(INITIAL_MEMBERS);
-    let is_addition = |one: &Seen| one.runs(to) && listed(one).is_none_or(|it| it == voters as u64);
+    let listed = |member: &SurveyedMember| member.flags.number(INITIAL_MEMBERS);
+    let is_addition =
+        |one: &SurveyedMember| one.runs(to) && listed(one).is_none_or(|it| it == voters as u64);
     let was_larger = survey.voters().any(|member| listed(member) > Some(voters as u64));
     if survey.voters().any(is_addition) && !was_larger {
         return Ok(voters - 1);
@@ -175,7 +184,7 @@ mod tests {
     use clap::Parser;
 
     use super::super::flags::Flags;
-    use super::super::hashes::Keys;
+    use super::super::hashes::KeyComparison;
     use super::super::survey::Status;
     use super::*;
 
@@ -207,7 +216,7 @@ mod tests {
                 'q' | 'l' => Some(Program::Quorate),
                 _ => None,
             };
-            Seen {
+            SurveyedMember {
                 id,
                 name: format!("m{id}"),
                 url: format!("http://m{id}"),
@@ -215,7 +224,7 @@ mod tests {
                 status: program
                     .map(|program| Status::of(program, "3.7.4", letter.is_ascii_uppercase())),
                 error: (letter == '-').then(|| "refused".to_owned()),
-                ..Seen::default()
+                ..SurveyedMember::default()
             }
         };
         Survey { members: (0..).zip(members.chars()).map(seen).collect(), ..Survey::default() }
@@ -284,8 +293,8 @@ mod tests {
             (started(cluster("Eq"), 1, "--initial-cluster=a=1"), "", "--size 3 if"),
             (cluster("Qqqq"), "--size 3", "choose one with --member"),
             (Survey { has_alarms: true, ..cluster("E") }, "", "alarm"),
-            (keys(Keys::Different), "", "different keys"),
-            (keys(Keys::Unknown("late".to_owned())), "", "cannot be compared: late"),
+            (keys(KeyComparison::Different), "", "different keys"),
+            (keys(KeyComparison::Unknown("late".to_owned())), "", "cannot be compared: late"),
             (old("3.5.33"), "", "upgrade it to 3.6.14"),
             (old("3.4.23"), "--in-place", "or use --all-at-once"),
             (old("3.7.0"), "--in-place", "upgrade it to 3.7.1"),

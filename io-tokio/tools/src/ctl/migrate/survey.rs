@@ -16,8 +16,8 @@ use tonic::Code;
 
 use super::Program;
 use super::flags::{Flags, QUOTA};
-use super::hashes::{self, Keys};
-use super::process::{self, Local};
+use super::hashes::{self, KeyComparison};
+use super::process::{self, LocalProcess};
 use crate::client::{CallError, Calls as _, Client, Session};
 use crate::command_line::Failure;
 
@@ -30,15 +30,15 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Survey {
     pub(super) cluster: u64,
-    pub(super) members: Vec<Seen>,
+    pub(super) members: Vec<SurveyedMember>,
     /// Whether alarms are raised.
     pub(super) has_alarms: bool,
-    pub(super) keys: Keys,
+    pub(super) keys: KeyComparison,
 }
 
 /// A member, as it answers.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct SurveyedMember {
     pub(super) id: u64,
     /// Empty until it has started.
     pub(super) name: String,
@@ -52,7 +52,7 @@ pub(super) struct Seen {
     pub(super) error: Option<String>,
     pub(super) flags: Flags,
     /// Its process, if that is on this machine and this user may examine it.
-    pub(super) local: Option<Local>,
+    pub(super) local: Option<LocalProcess>,
 }
 
 /// The status of a member that answers.
@@ -88,7 +88,7 @@ impl Survey {
     }
 
     /// The members that vote.
-    pub(super) fn voters(&self) -> impl Iterator<Item = &Seen> {
+    pub(super) fn voters(&self) -> impl Iterator<Item = &SurveyedMember> {
         self.members.iter().filter(|member| !member.is_learner)
     }
 }
@@ -109,7 +109,7 @@ impl Status {
     }
 }
 
-impl Seen {
+impl SurveyedMember {
     /// Whether it answers, and runs that program.
     pub(super) fn runs(&self, program: Program) -> bool {
         self.status.as_ref().is_some_and(|status| status.program == program)
@@ -185,7 +185,7 @@ async fn is_auth_on(member: &Client) -> Option<bool> {
 }
 
 /// A copy of a member may run on the same machine, at other ports.
-fn find_process(processes: &[Local], cluster: u64, member: &Member) -> Option<Local> {
+fn find_process(processes: &[LocalProcess], cluster: u64, member: &Member) -> Option<LocalProcess> {
     let identity = MemberIdentity { member: MemberId(member.id), cluster: ClusterId(cluster) };
     let urls = member.client_ur_ls.iter().flat_map(|url| Url::parse(url));
     let advertised: BTreeSet<String> = urls.filter_map(|url| process::listener(&url)).collect();
@@ -204,8 +204,8 @@ fn explain(error: CallError) -> String {
     }
 }
 
-async fn see(client: &Client, member: Member, local: Option<Local>) -> Seen {
-    let mut seen = Seen {
+async fn see(client: &Client, member: Member, local: Option<LocalProcess>) -> SurveyedMember {
+    let mut seen = SurveyedMember {
         id: member.id,
         name: member.name,
         url: member.client_ur_ls.first().cloned().unwrap_or_default(),
@@ -213,7 +213,7 @@ async fn see(client: &Client, member: Member, local: Option<Local>) -> Seen {
         local,
         peer_urls: member.peer_ur_ls,
         is_learner: member.is_learner,
-        ..Seen::default()
+        ..SurveyedMember::default()
     };
     if !seen.url.is_empty() {
         match seen.ask(client).await {

@@ -17,9 +17,9 @@ pub(in crate::ctl) struct Health {
 }
 
 /// The health of several endpoints.
-pub(in crate::ctl) struct Healths(pub(in crate::ctl) Vec<Health>);
+pub(in crate::ctl) struct HealthList(pub(in crate::ctl) Vec<Health>);
 
-impl Answer for Healths {
+impl Answer for HealthList {
     /// Prints unhealthy endpoints to standard error.
     fn simple(&self, _: KeyStyle, page: &mut Vec<u8>) {
         for Health { endpoint, took, error } in &self.0 {

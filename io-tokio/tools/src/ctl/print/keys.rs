@@ -28,19 +28,19 @@ fn pair(kv: &KeyValue, style: KeyStyle, page: &mut Vec<u8>) {
 }
 
 /// A message with every format except `table`; its JSON and protobuf are those of the message.
-trait Plain: Reply {
+trait KvReply: Reply {
     fn simple(&self, style: KeyStyle, page: &mut Vec<u8>);
 
     fn fields(&self, style: KeyStyle) -> Fields;
 }
 
-impl<M: Plain> Answer for M {
+impl<M: KvReply> Answer for M {
     fn simple(&self, style: KeyStyle, page: &mut Vec<u8>) {
-        Plain::simple(self, style, page);
+        KvReply::simple(self, style, page);
     }
 
     fn fields(&self, style: KeyStyle) -> Option<Fields> {
-        Some(Plain::fields(self, style))
+        Some(KvReply::fields(self, style))
     }
 
     fn json(&self, _: KeyStyle) -> String {
@@ -52,7 +52,7 @@ impl<M: Plain> Answer for M {
     }
 }
 
-impl Plain for RangeResponse {
+impl KvReply for RangeResponse {
     fn simple(&self, style: KeyStyle, page: &mut Vec<u8>) {
         self.kvs.iter().for_each(|kv| pair(kv, style, page));
     }
@@ -66,7 +66,7 @@ impl Plain for RangeResponse {
     }
 }
 
-impl Plain for PutResponse {
+impl KvReply for PutResponse {
     fn simple(&self, style: KeyStyle, page: &mut Vec<u8>) {
         page.extend_from_slice(b"OK\n");
         self.prev_kv.iter().for_each(|kv| pair(kv, style, page));
@@ -79,7 +79,7 @@ impl Plain for PutResponse {
     }
 }
 
-impl Plain for DeleteRangeResponse {
+impl KvReply for DeleteRangeResponse {
     fn simple(&self, style: KeyStyle, page: &mut Vec<u8>) {
         page.extend_from_slice(format!("{}\n", self.deleted).as_bytes());
         self.prev_kvs.iter().for_each(|kv| pair(kv, style, page));
@@ -93,16 +93,16 @@ impl Plain for DeleteRangeResponse {
     }
 }
 
-impl Plain for TxnResponse {
+impl KvReply for TxnResponse {
     fn simple(&self, style: KeyStyle, page: &mut Vec<u8>) {
         page.extend_from_slice(if self.succeeded { b"SUCCESS\n" } else { b"FAILURE\n" });
         for ResponseOp { response } in &self.responses {
             page.push(b'\n');
             match response {
-                Some(Response::ResponseRange(answer)) => Plain::simple(answer, style, page),
-                Some(Response::ResponsePut(answer)) => Plain::simple(answer, style, page),
-                Some(Response::ResponseDeleteRange(answer)) => Plain::simple(answer, style, page),
-                Some(Response::ResponseTxn(answer)) => Plain::simple(answer, style, page),
+                Some(Response::ResponseRange(answer)) => KvReply::simple(answer, style, page),
+                Some(Response::ResponsePut(answer)) => KvReply::simple(answer, style, page),
+                Some(Response::ResponseDeleteRange(answer)) => KvReply::simple(answer, style, page),
+                Some(Response::ResponseTxn(answer)) => KvReply::simple(answer, style, page),
                 None => page.extend_from_slice(b"unexpected response\n"),
             }
         }
@@ -113,10 +113,10 @@ impl Plain for TxnResponse {
         fields.value("Succeeded", self.succeeded);
         for ResponseOp { response } in &self.responses {
             let part = match response {
-                Some(Response::ResponseRange(answer)) => Plain::fields(answer, style),
-                Some(Response::ResponsePut(answer)) => Plain::fields(answer, style),
-                Some(Response::ResponseDeleteRange(answer)) => Plain::fields(answer, style),
-                Some(Response::ResponseTxn(answer)) => Plain::fields(answer, style),
+                Some(Response::ResponseRange(answer)) => KvReply::fields(answer, style),
+                Some(Response::ResponsePut(answer)) => KvReply::fields(answer, style),
+                Some(Response::ResponseDeleteRange(answer)) => KvReply::fields(answer, style),
+                Some(Response::ResponseTxn(answer)) => KvReply::fields(answer, style),
                 None => Fields::default(),
             };
             fields.append(&part);

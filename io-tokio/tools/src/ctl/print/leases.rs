@@ -26,7 +26,7 @@ fn header_bytes(header: Option<&ResponseHeader>) -> Vec<u8> {
 }
 
 /// A lease that was granted or renewed.
-pub(in crate::ctl) struct Living {
+pub(in crate::ctl) struct LeaseTtl {
     header: Option<ResponseHeader>,
     id: i64,
     ttl: i64,
@@ -36,19 +36,19 @@ pub(in crate::ctl) struct Living {
     error: Option<String>,
 }
 
-impl From<LeaseGrantResponse> for Living {
+impl From<LeaseGrantResponse> for LeaseTtl {
     fn from(LeaseGrantResponse { header, id, ttl, error }: LeaseGrantResponse) -> Self {
         Self { header, id, ttl, text: format!("granted with TTL({ttl}s)"), error: Some(error) }
     }
 }
 
-impl From<LeaseKeepAliveResponse> for Living {
+impl From<LeaseKeepAliveResponse> for LeaseTtl {
     fn from(LeaseKeepAliveResponse { header, id, ttl }: LeaseKeepAliveResponse) -> Self {
         Self { header, id, ttl, text: format!("keepalived with TTL({ttl})"), error: None }
     }
 }
 
-impl Answer for Living {
+impl Answer for LeaseTtl {
     fn simple(&self, _: KeyStyle, page: &mut Vec<u8>) {
         page.extend(format!("lease {:016x} {}\n", self.id, self.text).into_bytes());
     }
@@ -72,12 +72,12 @@ impl Answer for Living {
 }
 
 /// The remaining time of a lease, and its keys if they were requested.
-pub(in crate::ctl) struct Remaining {
+pub(in crate::ctl) struct LeaseTimeLeft {
     pub(in crate::ctl) reply: LeaseTimeToLiveResponse,
     pub(in crate::ctl) has_keys: bool,
 }
 
-impl Answer for Remaining {
+impl Answer for LeaseTimeLeft {
     fn simple(&self, _: KeyStyle, page: &mut Vec<u8>) {
         let LeaseTimeToLiveResponse { id, ttl, granted_ttl, keys, .. } = &self.reply;
         if (*granted_ttl, *ttl) == (0, -1) {

@@ -17,10 +17,10 @@ mod leases;
 mod members;
 mod summarized;
 
-pub(super) use endpoints::{Health, Healths, Replies};
+pub(super) use endpoints::{Health, HealthList, Replies};
 pub(super) use fields::Fields;
 pub(super) use keys::kind;
-pub(super) use leases::{Leases, Living, Remaining};
+pub(super) use leases::{LeaseTimeLeft, LeaseTtl, Leases};
 pub(super) use members::Members;
 pub(super) use summarized::{Reply, Summarized};
 
@@ -68,7 +68,7 @@ pub(super) struct Printer {
 }
 
 /// Prints answers in the output format of a session.
-pub(super) trait Printing {
+pub(super) trait PrintAnswers {
     /// The printer for the output format.
     fn printer(&self) -> Result<Printer, Failure>;
 
@@ -80,7 +80,7 @@ pub(super) trait Printing {
     ) -> Result<(), Failure>;
 }
 
-impl Printing for Session {
+impl PrintAnswers for Session {
     fn printer(&self) -> Result<Printer, Failure> {
         let style = KeyStyle { is_hex: self.globals.hex, is_value_only: false };
         Ok(Printer { format: self.format()?, style })

@@ -71,13 +71,13 @@ replies! {
 }
 
 /// Adds the fields of an answer that follow the header.
-type More<M> = fn(&M, KeyStyle, &mut Fields);
+type ExtraFields<M> = fn(&M, KeyStyle, &mut Fields);
 
 /// An answer with its text for the `simple` format.
 pub(in crate::ctl) struct Summarized<'a, M> {
     reply: &'a M,
     text: String,
-    more: Option<More<M>>,
+    more: Option<ExtraFields<M>>,
 }
 
 impl<'a, M: Reply> Summarized<'a, M> {
@@ -92,7 +92,7 @@ impl<'a, M: Reply> Summarized<'a, M> {
     }
 
     /// An answer with more fields.
-    pub(in crate::ctl) fn with_fields(reply: &'a M, text: String, more: More<M>) -> Self {
+    pub(in crate::ctl) fn with_fields(reply: &'a M, text: String, more: ExtraFields<M>) -> Self {
         Self { reply, text, more: Some(more) }
     }
 }

@@ -106,10 +106,10 @@ fn hashes_and_health_are_tables() {
     let health =
         Health { endpoint: "a:1".to_owned(), took: "1ms".to_owned(), error: "no".to_owned() };
     assert_eq!(
-        written(&Healths(vec![health]), Format::Json, false).unwrap(),
+        written(&HealthList(vec![health]), Format::Json, false).unwrap(),
         "[{\"endpoint\":\"a:1\",\"health\":false,\"took\":\"1ms\",\"error\":\"no\"}]\n"
     );
-    assert_eq!(written(&Healths(Vec::new()), Format::Json, false).unwrap(), "null\n");
+    assert_eq!(written(&HealthList(Vec::new()), Format::Json, false).unwrap(), "null\n");
 }
 
 #[test]

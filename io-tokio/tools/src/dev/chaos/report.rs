@@ -10,7 +10,7 @@ use quick_xml::escape::escape;
 use tokio::time::Instant;
 
 use super::plan::includes;
-use super::record::{Observed, Suspicion, Warnings};
+use super::record::{Observations, Suspicion, Warnings};
 use super::run::{End, Outcome};
 use super::schedule::{self, Fault, Kind, Place, Step, describe};
 use super::{Flags, NOTHING_RUN, RUNS_DIFFER};
@@ -50,11 +50,11 @@ impl Finding {
         run: &str,
         rate: Rate,
         failed: &Outcome,
-        calm: &Observed,
+        calm: &Observations,
         flags: &Flags,
         command: &[OsString],
     ) -> Self {
-        let Observed { faults, watches, leases, .. } = &failed.observed;
+        let Observations { faults, watches, leases, .. } = &failed.observed;
         let mut text = format!("{run} fails, and again in {rate} repeats:  {}\n", describe(faults));
         text += &explain(failed, true);
         for (what, count, calm) in
@@ -92,7 +92,7 @@ impl Finding {
     }
 
     fn new(failed: &Outcome, text: String) -> Self {
-        let Observed { faults, warnings, .. } = &failed.observed;
+        let Observations { faults, warnings, .. } = &failed.observed;
         // A client that has missed a change or repeated a transaction has not given up.
         let is_silent = failed.end == End::Exited(0)
             || warnings.keys().any(|(suspicion, _)| *suspicion != Suspicion::KeyNotBack);
@@ -132,7 +132,7 @@ fn last_lines(output: &str) -> String {
     let last = &lines[lines.len().saturating_sub(OUTPUT_LINES_MAX)..];
     // XML allows no control characters, and a terminal would obey them.
     let is_shown =
-        |it: &char| *it == '\t' || !it.is_control() && !matches!(it, '\u{fffe}' | '\u{ffff}');
+        |it: &char| *it == '\t' || (!it.is_control() && !matches!(it, '\u{fffe}' | '\u{ffff}'));
     let show =
         |line: &&str| format!("    | {}\n", line.chars().filter(is_shown).collect::<String>());
     last.iter().map(show).collect()

@@ -16,10 +16,10 @@ use tokio::time::{Instant, timeout};
 use super::super::cleaner::Cleaner;
 use super::super::{Signals, extend_path, failure};
 use super::proxy::{LeaseEnd, Proxy};
-use super::record::Observed;
+use super::record::Observations;
 use super::schedule::Fault;
 use super::store::Store;
-use super::supervisor::{Order, Orders};
+use super::supervisor::{ProcessAction, SupervisorPipe};
 use super::{Flags, nothing_run};
 use crate::command_line::Failure;
 use crate::command_line::child::{code_of_signal, exit_code};
@@ -46,7 +46,7 @@ pub(super) struct Outcome {
     /// The end of what the command has printed.
     pub(super) output: String,
     pub(super) time: Duration,
-    pub(super) observed: Observed,
+    pub(super) observed: Observations,
 }
 
 pub(super) struct Runner<'a> {
@@ -117,8 +117,9 @@ impl<'a> Runner<'a> {
         faults: &[Fault],
         lease_end: LeaseEnd,
     ) -> Result<Outcome, Failure> {
-        let (orders, input) = Orders::new().map_err(cannot("start the command"))?;
-        let proxy = Proxy::start(store.clone(), faults, lease_end, orders.clone()).await;
+        let (supervisor_pipe, input) =
+            SupervisorPipe::new().map_err(cannot("start the command"))?;
+        let proxy = Proxy::start(store.clone(), faults, lease_end, supervisor_pipe.clone()).await;
         let proxy = proxy.map_err(cannot("start the proxy"))?;
         let began = Instant::now();
         let started = self.start_command(input, &proxy.url, &calm_endpoints.join(","));
@@ -142,7 +143,7 @@ impl<'a> Runner<'a> {
             () = proxy.wait_for_running_time(self.time_max) => Ok(End::TimedOut(self.time_max)),
         };
         let time = began.elapsed();
-        orders.send(Order::Kill);
+        supervisor_pipe.send(ProcessAction::Kill);
         let waited = supervisor.wait().await;
         let observed = proxy.finish().await;
         waited.map_err(cannot("wait for the command"))?;
@@ -153,7 +154,7 @@ impl<'a> Runner<'a> {
     /// Returns the supervisor, and the pipe with both outputs of the command.
     fn start_command(
         &self,
-        orders: PipeReader,
+        input: PipeReader,
         endpoint: &str,
         calm_endpoints: &str,
     ) -> io::Result<(Child, pipe::Receiver)> {
@@ -161,7 +162,7 @@ impl<'a> Runner<'a> {
         let mut command = Command::new(&self.program);
         command.args(["dev", "--supervisor", "--"]).args(self.command);
         command.env("ETCDCTL_ENDPOINTS", endpoint).env("CALM_ENDPOINTS", calm_endpoints);
-        command.stdin(orders).stdout(writer.try_clone()?).stderr(writer);
+        command.stdin(input).stdout(writer.try_clone()?).stderr(writer);
         extend_path(&mut command)?;
         // Ctrl-C must reach only the tool, which then has everything killed.
         let supervisor = command.process_group(0).spawn()?;

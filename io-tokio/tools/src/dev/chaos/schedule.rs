@@ -76,7 +76,7 @@ impl Step {
         }
     }
 
-    /// The words before and after the number of a passage.
+    /// The words before and after the number of an occurrence.
     fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Event => ("event", "of watch"),
@@ -102,18 +102,24 @@ impl fmt::Display for Place {
     }
 }
 
-/// A fault at one passage of a place. Passages are counted from 1.
+/// A fault at one occurrence of a place. Occurrences are counted from 1.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Fault {
     pub(super) kind: Kind,
     pub(super) place: Place,
-    pub(super) passage: u32,
+    pub(super) occurrence: u32,
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (step, link) = self.place.step.words();
-        write!(out, "{} at {step} {} {link} {}", self.kind.name(), self.passage, self.place.pattern)
+        write!(
+            out,
+            "{} at {step} {} {link} {}",
+            self.kind.name(),
+            self.occurrence,
+            self.place.pattern
+        )
     }
 }
 
@@ -164,7 +170,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Fault>, String> {
 
 fn parse_line(line: &str) -> Result<Fault, String> {
     let words: Vec<&str> = line.split_whitespace().collect();
-    let [kind, "at", step, passage, link @ .., pattern] = &words[..] else {
+    let [kind, "at", step, occurrence, link @ .., pattern] = &words[..] else {
         return Err("write a fault such as `compact at event 4 of watch svc/`".to_owned());
     };
     let Some(step) = Step::ALL.into_iter().find(|it| it.words().0 == *step) else {
@@ -176,12 +182,13 @@ fn parse_line(line: &str) -> Result<Fault, String> {
         let kinds: Vec<_> = step.kinds().iter().map(|it| it.name()).collect();
         return Err(format!("{kind} cannot happen at `{name}`; write {}", kinds.join(" or ")));
     };
-    let passage = passage.parse().ok().filter(|number| *number > 0);
-    let passage = passage.ok_or_else(|| format!("write a number from 1 on after `{name}`"))?;
+    let occurrence = occurrence.parse().ok().filter(|number| *number > 0);
+    let occurrence =
+        occurrence.ok_or_else(|| format!("write a number from 1 on after `{name}`"))?;
     if link.join(" ") != wanted_link {
         return Err(format!("write `{wanted_link}` and one key after the number"));
     }
-    Ok(Fault { kind, place: Place { step, pattern: (*pattern).to_owned() }, passage })
+    Ok(Fault { kind, place: Place { step, pattern: (*pattern).to_owned() }, occurrence })
 }
 
 #[cfg(test)]
@@ -209,7 +216,7 @@ mod tests {
         for step in Step::ALL {
             for &kind in step.kinds() {
                 let place = Place { step, pattern: pattern(b"# a/1") };
-                let fault = Fault { kind, place, passage: 7 };
+                let fault = Fault { kind, place, occurrence: 7 };
                 assert_eq!(parse(&format!("\u{feff}# note\r\n\r\n {fault} \r\n")), Ok(vec![fault]));
             }
         }

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::plan::{self, Passages};
+use super::plan::{self, Occurrences};
 use super::proxy::LeaseEnd;
-use super::record::Observed;
+use super::record::Observations;
 use super::report::{self, Finding, Rate, Summary};
 use super::run::{End, Outcome, Runner};
 use super::schedule::{Fault, Kind, Place, describe};
@@ -33,7 +33,7 @@ pub(super) struct Search<'a> {
     command: &'a [OsString],
     runner: Runner<'a>,
     /// What a run without faults shows.
-    calm: Observed,
+    calm: Observations,
     /// The places at which only a revocation fails the command. They get pauses from then on.
     cleared: BTreeSet<Place>,
     summary: Summary,
@@ -70,8 +70,8 @@ impl<'a> Search<'a> {
 
     pub(super) async fn explore(&mut self) -> Result<(), Failure> {
         let began = Instant::now();
-        let passages = self.list_places().await?;
-        let singles = plan::list_singles(&passages);
+        let occurrences = self.list_places().await?;
+        let singles = plan::list_singles(&occurrences);
         let seeds = self.flags.seeds.unwrap_or(SEEDS);
         let total = match self.flags.minutes {
             Some(_) => String::new(),
@@ -81,7 +81,7 @@ impl<'a> Search<'a> {
         let first = self.flags.start.unwrap_or_default();
         let mut singles_left = singles.len();
         let drawn = (0..seeds).map(|it| first.wrapping_add(it));
-        let drawn = drawn.map(|seed| (format!(", seed {seed}"), plan::draw(&passages, seed)));
+        let drawn = drawn.map(|seed| (format!(", seed {seed}"), plan::draw(&occurrences, seed)));
         let all = singles.into_iter().map(|faults| (String::new(), faults)).chain(drawn);
         let mut left_out_in_a_row = 0;
         for ((seed, faults), number) in all.zip(3_u64..) {
@@ -105,8 +105,8 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Makes the two calm runs, and returns the passages that both have.
-    async fn list_places(&mut self) -> Result<Passages, Failure> {
+    /// Makes the two calm runs, and returns the occurrences that both have.
+    async fn list_places(&mut self) -> Result<Occurrences, Failure> {
         let first = self.run("run 1", &[], LeaseEnd::Revoke).await?;
         if first.end != End::Exited(0) {
             return Err(nothing_run(report::describe_calm_failure("fails", &first)));
@@ -115,19 +115,20 @@ impl<'a> Search<'a> {
         self.check_calm(&second)?;
         self.summary.runs = 2;
         self.runner.time_max = self.flags.timeout.unwrap_or(RECOVERY_TIME + 3 * second.time);
-        let (passages, others) = plan::compare(&first.observed.passages, &second.observed.passages);
+        let (occurrences, others) =
+            plan::compare(&first.observed.occurrences, &second.observed.occurrences);
         self.summary.note_unsteady(&others);
         self.summary.notes.extend(first.observed.obstacles);
         self.calm = second.observed;
         self.calm.warnings.extend(first.observed.warnings);
-        if passages.is_empty() {
+        if occurrences.is_empty() {
             return Err(nothing_run(
                 "no fault can hit this command: its calm runs have no watch or write in common, \
                  and reads get no faults. Let the code under test connect to ETCDCTL_ENDPOINTS, \
                  and turn off the test runner's cache, as with `go test -count=1`",
             ));
         }
-        Ok(passages)
+        Ok(occurrences)
     }
 
     /// A command that has passed without faults must go on doing so.
@@ -261,14 +262,14 @@ impl<'a> Search<'a> {
     }
 
     fn has_failed(&self, outcome: &Outcome) -> bool {
-        let Observed { faults, warnings, .. } = &outcome.observed;
+        let Observations { faults, warnings, .. } = &outcome.observed;
         let is_warned = self.flags.fail_on_warning && !faults.is_empty() && !warnings.is_empty();
         outcome.end != End::Exited(0) || is_warned
     }
 
     /// Adds a planned run to the summary.
     fn count(&mut self, planned: &[Fault], outcome: &Outcome) {
-        let Observed { faults, impossible, obstacles, warnings, .. } = &outcome.observed;
+        let Observations { faults, impossible, obstacles, warnings, .. } = &outcome.observed;
         self.summary.runs += 1;
         self.summary.planned_faults += planned.len();
         self.summary.made_faults += faults.len();

@@ -1,7 +1,7 @@
 //! The process between `quorate dev --chaos` and the command of one run.
 //!
 //! It adopts the command's orphans and starts nothing else, so its descendants are exactly the
-//! command's processes. It pauses them on an order in its input. It kills them when the command
+//! command's processes. It pauses them when its input says so. It kills them when the command
 //! has ended, and at the end of its input, which also comes if the tool is killed.
 
 use std::ffi::OsString;
@@ -18,8 +18,9 @@ use tokio::net::unix::pipe;
 use crate::command_line::child::{self, code_of_signal, exit_code};
 use crate::command_line::processes::{kill_all, signal_all};
 
+/// What the supervisor is to do with the command's processes.
 #[derive(Clone, Copy)]
-pub(super) enum Order {
+pub(super) enum ProcessAction {
     Pause,
     Continue,
     Kill,
@@ -27,18 +28,18 @@ pub(super) enum Order {
 
 /// The tool's end of the supervisor's input.
 #[derive(Clone)]
-pub(super) struct Orders(Arc<PipeWriter>);
+pub(super) struct SupervisorPipe(Arc<PipeWriter>);
 
-impl Orders {
+impl SupervisorPipe {
     /// Also returns the supervisor's end.
     pub(super) fn new() -> io::Result<(Self, PipeReader)> {
         let (reader, writer) = io::pipe()?;
         Ok((Self(Arc::new(writer)), reader))
     }
 
-    pub(super) fn send(&self, order: Order) {
+    pub(super) fn send(&self, action: ProcessAction) {
         // The command may just have ended.
-        let _ = (&*self.0).write_all(&[order as u8]);
+        let _ = (&*self.0).write_all(&[action as u8]);
     }
 }
 
@@ -46,16 +47,18 @@ impl Orders {
 pub(in crate::dev) async fn run(words: &[OsString]) -> io::Result<u8> {
     // Where that fails, only the command's process group is found.
     let _ = platform::adopt_orphans();
-    let mut orders = pipe::Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?;
+    let mut input = pipe::Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?;
     let mut command = child::command(words)?.stdin(Stdio::null()).process_group(0).spawn()?;
     let group = child::pid(&command).expect("it has not been waited for");
     let code = loop {
         tokio::select! {
             biased;
             status = command.wait() => break exit_code(status?),
-            order = orders.read_u8() => match order {
-                Ok(order) if order == Order::Pause as u8 => signal(group, Signal::STOP),
-                Ok(order) if order == Order::Continue as u8 => signal(group, Signal::CONT),
+            action = input.read_u8() => match action {
+                Ok(action) if action == ProcessAction::Pause as u8 => signal(group, Signal::STOP),
+                Ok(action) if action == ProcessAction::Continue as u8 => {
+                    signal(group, Signal::CONT)
+                }
                 _ => break code_of_signal(Signal::KILL.as_raw()),
             },
         }

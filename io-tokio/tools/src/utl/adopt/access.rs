@@ -12,7 +12,8 @@ use crate::command_line::Failure;
 
 /// Owner and modes of the new files.
 pub(super) struct Access {
-    owner: (u32, u32),
+    uid: u32,
+    gid: u32,
     folder_mode: u32,
     file_mode: u32,
 }
@@ -29,7 +30,8 @@ impl Access {
             None => folder.clone(),
         };
         Ok(Self {
-            owner: (owner.uid(), owner.gid()),
+            uid: owner.uid(),
+            gid: owner.gid(),
             folder_mode: folder.mode(),
             file_mode: file.mode(),
         })
@@ -38,7 +40,7 @@ impl Access {
     /// Applies this to a path and everything below it. Only root can give files to others; anybody
     /// else is told to.
     pub(super) fn give(&self, path: &Path) -> Result<(), StorageFault> {
-        let (uid, gid) = self.owner;
+        let Self { uid, gid, .. } = self;
         match self.apply(path) {
             Err((path, error)) if error.kind() == ErrorKind::PermissionDenied => {
                 eprintln!(
@@ -62,8 +64,8 @@ impl Access {
                 self.apply(&entry.map_err(failed)?.path())?;
             }
         }
-        if (found.uid(), found.gid()) != self.owner {
-            chown(path, Some(self.owner.0), Some(self.owner.1)).map_err(failed)?;
+        if found.uid() != self.uid || found.gid() != self.gid {
+            chown(path, Some(self.uid), Some(self.gid)).map_err(failed)?;
         }
         Ok(())
     }

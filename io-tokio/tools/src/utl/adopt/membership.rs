@@ -27,13 +27,13 @@ use super::old_snapshot::OldSnapshot;
 use crate::command_line::Failure;
 use crate::member_rows::{self, Members};
 
-/// etcd's database as etcd understands it.
-pub(super) struct Effective {
+/// etcd's database, with the members that etcd acts on in place of the stored ones.
+pub(super) struct EffectiveState {
     pub(super) rows: Arc<dyn StateRead>,
     pub(super) metadata: SnapshotMetadata,
     /// Where the stored rows of the members differ.
     pub(super) differences: Vec<String>,
-    /// Whether the old API has had keys since the newest snapshot.
+    /// Whether the v2 API has had keys since the newest snapshot.
     pub(super) has_old_keys: bool,
 }
 
@@ -41,11 +41,11 @@ pub(super) fn find(
     file: Arc<dyn StateRead>,
     snapshots: &Path,
     wal_dir: &Path,
-) -> Result<Effective, Failure> {
+) -> Result<EffectiveState, Failure> {
     let stored = stored_metadata(&*file)?;
     let version = file.get(Table::Meta, meta::STORAGE_VERSION.as_bytes())?;
     if version.is_some_and(|version| version.starts_with(b"3.7")) {
-        return Ok(Effective::at(file, stored)?);
+        return Ok(EffectiveState::at(file, stored)?);
     }
     let snapshot = OldSnapshot::newest(snapshots)?;
     let (_, log, _) = wal::read(wal_dir, &snapshot.metadata)?;
@@ -68,7 +68,8 @@ pub(super) fn find(
         Ok::<Arc<dyn StateRead>, StorageFault>(Arc::new(Overlay::new(rows, writes)))
     };
     let rows = replay(Arc::new(Overlay::new(file.clone(), reset(&known, &snapshot))), applied)?;
-    // The rows of etcd 3.4 can also be ahead of the position that it has stored.
+    // The rows of etcd 3.4 can also be ahead of the position that it has stored. So a difference
+    // counts only if it remains after the rest of the log is replayed, too.
     let newest = member_rows::load(&*replay(rows.clone(), later)?)?;
     let stored_rows = member_rows::load(&*file)?;
     let mut differences = member_rows::compare(&stored_rows, &member_rows::load(&*rows)?);
@@ -76,11 +77,11 @@ pub(super) fn find(
     differences.retain(|difference| lasting.contains(difference));
     let has_old_write = entries.iter().any(|entry| OldCall::of(entry) == Some(OldCall::Write));
     let has_old_keys = snapshot.has_old_keys || has_old_write;
-    let effective = Effective::at(rows, SnapshotMetadata { term, ..stored })?;
-    Ok(Effective { differences, has_old_keys, ..effective })
+    let effective = EffectiveState::at(rows, SnapshotMetadata { term, ..stored })?;
+    Ok(EffectiveState { differences, has_old_keys, ..effective })
 }
 
-impl Effective {
+impl EffectiveState {
     /// Gives the rows that position, and the configuration that follows from their members.
     fn at(rows: Arc<dyn StateRead>, position: SnapshotMetadata) -> Result<Self, StorageFault> {
         let conf_state = conf_state_of(&member_rows::load(&*rows)?);

@@ -41,7 +41,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
 use self::access::Access;
-use self::membership::Effective;
+use self::membership::EffectiveState;
 use super::{Failure, source};
 
 /// Name of the new directory until it is complete.
@@ -117,7 +117,7 @@ fn read(member: &Path, wal_dir: &Path, timeout: Duration) -> Result<InitialData,
     }
     let snapshots = member.join("snap");
     check_snapshots(&snapshots, stored)?;
-    let Effective { rows, metadata, differences, has_old_keys } =
+    let EffectiveState { rows, metadata, differences, has_old_keys } =
         membership::find(Arc::new(file), &snapshots, wal_dir)?;
     if metadata.conf_state.voters.is_empty() {
         return Err(Failure::new(format!("its database lacks the members; {CATCH_UP}")));

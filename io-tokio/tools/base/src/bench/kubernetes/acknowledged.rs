@@ -8,21 +8,24 @@ const BUSY: i64 = i64::MIN;
 
 /// An object's state, as far as answers have told it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Known {
+pub(super) struct ObjectState {
     /// The revision of its last acknowledged write; 0 if it does not exist.
     pub(super) revision: i64,
     /// False if a later write got no answer.
     pub(super) is_certain: bool,
 }
 
-impl Known {
+impl ObjectState {
     pub(super) const fn certain(revision: i64) -> Self {
         Self { revision, is_certain: true }
     }
 
     /// Whether the object may have that revision now.
     pub(super) const fn allows(self, found: i64) -> bool {
-        found == self.revision || !self.is_certain && (found == 0 || found > self.revision)
+        // A write without an answer may have deleted or changed the object, but no write takes it
+        // back to an older revision.
+        let is_deleted_or_newer = found == 0 || found > self.revision;
+        found == self.revision || (!self.is_certain && is_deleted_or_newer)
     }
 }
 
@@ -59,7 +62,8 @@ impl Revisions {
 
 /// Shared by all clients of a run.
 pub(super) struct Acknowledged {
-    /// For each object its revision, inverted while that is uncertain.
+    /// For each object its revision. While that is uncertain, its bits are inverted, which makes
+    /// it negative. So one atomic holds both facts.
     objects: Vec<AtomicI64>,
     revisions: Mutex<Revisions>,
 }
@@ -71,12 +75,12 @@ impl Acknowledged {
     }
 
     /// Reserves an object until the next [`put`](Self::put). `None` if another client has it.
-    pub(super) fn take(&self, object: u64) -> Option<Known> {
+    pub(super) fn take(&self, object: u64) -> Option<ObjectState> {
         let held = self.objects[object as usize].swap(BUSY, Ordering::AcqRel);
-        (held != BUSY).then(|| Known { revision: held.max(!held), is_certain: held >= 0 })
+        (held != BUSY).then(|| ObjectState { revision: held.max(!held), is_certain: held >= 0 })
     }
 
-    pub(super) fn put(&self, object: u64, Known { revision, is_certain }: Known) {
+    pub(super) fn put(&self, object: u64, ObjectState { revision, is_certain }: ObjectState) {
         let held = if is_certain { revision } else { !revision };
         self.objects[object as usize].store(held, Ordering::Release);
     }
@@ -96,7 +100,7 @@ mod tests {
         let known = acknowledged.take(0).unwrap();
         assert_eq!(acknowledged.take(0), None);
         assert_eq!([0, 6, 7, 8].map(|found| known.allows(found)), [false, false, true, false]);
-        acknowledged.put(0, Known { is_certain: false, ..known });
+        acknowledged.put(0, ObjectState { is_certain: false, ..known });
         let known = acknowledged.take(0).unwrap();
         assert_eq!([0, 6, 7, 8].map(|found| known.allows(found)), [true, false, true, true]);
     }

@@ -30,7 +30,7 @@ use crate::command_line::runtime;
 use acknowledged::{Acknowledged, Revisions};
 use readers::Reader;
 pub(super) use trials::Trials;
-use writers::{Founder, LEASE_TURNS, ROUND_TURNS, Writer};
+use writers::{LEASE_TURNS, ObjectCreator, ROUND_TURNS, Writer};
 
 /// The kinds of operations. Failures of grants and compactions count with the pages.
 const TRACKS: [&str; 3] = ["write", "watch lag", "page of a list"];
@@ -40,7 +40,7 @@ const PREFIX: &str = "/quorate-bench/";
 const PREFIX_END: &str = "/quorate-bench0";
 const RENEWAL_SECONDS: u64 = 10;
 /// Clients that create objects.
-const FOUNDERS: u64 = 16;
+const CREATOR_CLIENTS: u64 = 16;
 const WATCHERS: usize = 6;
 /// How long watchers may take after the last write, and the interval of checks.
 const WATCHERS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -50,15 +50,16 @@ const LOST: &str = "an acknowledged write is lost, or another client changed its
 const DISORDER: &str = "a watcher got an event twice or out of order";
 const MISSED: &str = "a watcher was not sent the event of an acknowledged write";
 
-/// The size and habits of a cluster. Its objects are numbered: first the leases, then the pods.
+/// The size of a simulated Kubernetes cluster, and how often it compacts. Its objects are numbered:
+/// first the leases, then the pods.
 #[derive(Clone, Copy, Debug)]
-struct Shape {
+struct ClusterShape {
     nodes: u64,
     pods_per_node: u64,
     compact_interval: Duration,
 }
 
-impl Shape {
+impl ClusterShape {
     /// Writes per second.
     const fn rate(self) -> u64 {
         (self.nodes * ROUND_TURNS).div_ceil(LEASE_TURNS * RENEWAL_SECONDS)
@@ -96,7 +97,7 @@ impl Shape {
 
 /// The state that all clients of a run share.
 pub struct ControlPlane {
-    shape: Shape,
+    shape: ClusterShape,
     acknowledged: Acknowledged,
     /// Times in values count from here.
     origin: Instant,
@@ -113,15 +114,19 @@ impl ControlPlane {
         (nodes, pods_per_node): (u64, u64),
         compact_interval: Duration,
     ) -> Outcome<Arc<Self>> {
-        let shape = Shape { nodes, pods_per_node, compact_interval };
+        let shape = ClusterShape { nodes, pods_per_node, compact_interval };
         let plane = runtime().map_err(|it| it.text)?.block_on(Self::survey(shape, target))?;
         let bench_run = BenchRun::new(RunLimits { total: Some(nodes), ..RunLimits::default() });
-        plane.found(target, &Load::new(FOUNDERS as usize, 1, 1), &Arc::new(bench_run))?;
+        plane.create_objects(
+            target,
+            &Load::new(CREATOR_CLIENTS as usize, 1, 1),
+            &Arc::new(bench_run),
+        )?;
         Ok(plane)
     }
 
     /// Finds the objects that earlier runs have left.
-    async fn survey(shape: Shape, target: &Target) -> Outcome<Arc<Self>> {
+    async fn survey(shape: ClusterShape, target: &Target) -> Outcome<Arc<Self>> {
         let acknowledged = Acknowledged::new(Vec::new());
         let origin = Instant::now();
         let plane = Self { shape, acknowledged, origin, events_lease: AtomicI64::new(0) };
@@ -131,14 +136,14 @@ impl ControlPlane {
     }
 
     /// Creates the objects that are missing.
-    pub(super) fn found(
+    pub(super) fn create_objects(
         self: &Arc<Self>,
         target: &Arc<Target>,
         load: &Load,
         bench_run: &Arc<BenchRun>,
     ) -> Outcome<Vec<Stats>> {
         let plane = Arc::clone(self);
-        let seen = drive(target, load, bench_run, move |connection, _| Founder {
+        let seen = drive(target, load, bench_run, move |connection, _| ObjectCreator {
             connection: connection.clone(),
             plane: Arc::clone(&plane),
         })?;
@@ -247,7 +252,7 @@ mod tests {
 
     #[test]
     fn batches_create_each_pod_and_then_each_lease() {
-        let shape = Shape { nodes: 3, pods_per_node: 1, compact_interval: Duration::MAX };
+        let shape = ClusterShape { nodes: 3, pods_per_node: 1, compact_interval: Duration::MAX };
         let batches = [0, 1, 2].map(|number| Vec::from_iter(shape.batch(number)));
         assert_eq!(batches, [[3, 4], [5, 0], [1, 2]]);
     }

@@ -31,9 +31,9 @@ const WORDS: [&str; 24] = [
 ];
 
 /// A sequence of random choices.
-struct Draws(u64);
+struct RandomSequence(u64);
 
-impl Draws {
+impl RandomSequence {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = spread(self.0.wrapping_add(1));
         self.0 % bound
@@ -73,7 +73,7 @@ struct Object {
 }
 
 impl Object {
-    fn new(kind: &str, name: &str, own: &mut Draws) -> Self {
+    fn new(kind: &str, name: &str, own: &mut RandomSequence) -> Self {
         let mut object = Self { bytes: b"k8s\0".to_vec(), managed: String::new() };
         object.add(["v1", kind, name, "default", &own.uid()]);
         object
@@ -107,7 +107,7 @@ impl Object {
 
 /// The object by which a node says that it lives.
 pub(super) fn lease(node: u64) -> Vec<u8> {
-    let own = &mut Draws(!node);
+    let own = &mut RandomSequence(!node);
     let name = format!("node-{node:07}");
     let mut lease = Object::new("Lease", &name, own);
     let owner = own.uid();
@@ -119,7 +119,7 @@ pub(super) fn lease(node: u64) -> Vec<u8> {
 }
 
 pub(super) fn event(number: u64) -> Vec<u8> {
-    let own = &mut Draws(number.rotate_left(32));
+    let own = &mut RandomSequence(number.rotate_left(32));
     let set = format!("{}-{}-{}", own.word(), own.word(), own.hex(10));
     let mut event = Object::new("Event", &format!("{set}.{}", own.hex(16)), own);
     let message = format!("Created pod: {set}-{}", own.hex(5));
@@ -131,8 +131,8 @@ pub(super) fn event(number: u64) -> Vec<u8> {
 
 /// A pod of 5 to 20 kB.
 pub(super) fn pod(number: u64) -> Vec<u8> {
-    let own = &mut Draws(number << 20);
-    let shared = &mut Draws(spread(number) % DEPLOYMENTS);
+    let own = &mut RandomSequence(number << 20);
+    let shared = &mut RandomSequence(spread(number) % DEPLOYMENTS);
     let app = format!("{}-{}-{}", shared.word(), shared.word(), shared.below(100));
     let set = format!("{app}-{}", shared.hex(10));
     let owner = shared.uid();
@@ -164,7 +164,12 @@ pub(super) fn pod(number: u64) -> Vec<u8> {
     pod.finish("kube-controller-manager")
 }
 
-fn add_container(pod: &mut Object, volume: &str, own: &mut Draws, shared: &mut Draws) {
+fn add_container(
+    pod: &mut Object,
+    volume: &str,
+    own: &mut RandomSequence,
+    shared: &mut RandomSequence,
+) {
     let name = shared.word();
     let source = format!("registry.example/{}/{name}@sha256:{}", shared.word(), shared.hex(64));
     let running = format!("containerd://{}", own.hex(64));

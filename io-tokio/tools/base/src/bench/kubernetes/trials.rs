@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 
 use super::verdict::Verdict;
-use super::{ControlPlane, FOUNDERS, Shape, TRACKS};
+use super::{CREATOR_CLIENTS, ClusterShape, ControlPlane, TRACKS};
 use crate::bench::cli::{Kubernetes, Size};
 use crate::bench::job::{Job, Plan};
 use crate::bench::report::Report;
@@ -23,7 +23,7 @@ const IN_FLIGHT_PART: u64 = 5;
 
 /// The runs that the command line asks for.
 pub(in crate::bench) struct Trials {
-    first: Shape,
+    first: ClusterShape,
     /// The growth from one run to the next, in percent; `None` for a single run.
     step: Option<u64>,
     size: Size,
@@ -45,7 +45,7 @@ impl Trials {
         if compact_interval.is_zero() {
             return Err(Failure::usage("--compact-interval is 0; set more, such as 15s"));
         }
-        let first = Shape { nodes, pods_per_node, compact_interval };
+        let first = ClusterShape { nodes, pods_per_node, compact_interval };
         Ok(Self { first, step: args.search.then_some(step), size: size.clone() })
     }
 
@@ -55,14 +55,14 @@ impl Trials {
         &self,
         runtime: &Runtime,
         target: &Target,
-        attend: impl Fn(&Plan, Load) -> Result<Report<'a>, Failure>,
+        run_plan: impl Fn(&Plan, Load) -> Result<Report<'a>, Failure>,
     ) -> Result<Conclusion<'a>, Failure> {
         let mut shape = self.first;
         let mut held = None;
         loop {
             let plane = runtime.block_on(ControlPlane::survey(shape, target));
             let (report, verdict) =
-                self.try_once(plane.map_err(Failure::connection)?, target, &attend)?;
+                self.try_once(plane.map_err(Failure::connection)?, target, &run_plan)?;
             let Some(step) = self.step else { return Ok((report, verdict)) };
             eprintln!("{verdict}");
             shape.nodes += (shape.nodes * step).div_ceil(100);
@@ -79,24 +79,24 @@ impl Trials {
         &self,
         plane: Arc<ControlPlane>,
         target: &Target,
-        attend: impl Fn(&Plan, Load) -> Result<Report<'a>, Failure>,
+        run_plan: impl Fn(&Plan, Load) -> Result<Report<'a>, Failure>,
     ) -> Result<Conclusion<'a>, Failure> {
         let shape = plane.shape;
-        let attend = |plan: Plan, clients: u64| {
+        let run_plan = |plan: Plan, clients: u64| {
             let conns = self.size.conns.max(target.count() as u64);
-            attend(&plan, plan.load(&Size { clients, conns, ..self.size.clone() })?)
+            run_plan(&plan, plan.load(&Size { clients, conns, ..self.size.clone() })?)
         };
         let terms = RunLimits { total: Some(shape.nodes), ..RunLimits::default() };
         let job = Job::Founding(Arc::clone(&plane));
-        if attend(Plan { job, tracks: &["creation"], terms }, FOUNDERS)?.is_interrupted {
+        if run_plan(Plan { job, tracks: &["creation"], terms }, CREATOR_CLIENTS)?.is_interrupted {
             return Err(Failure::new("interrupted while the objects were created"));
         }
         let lasts = Some(self.size.duration).filter(|it| !it.is_zero()).unwrap_or(DURATION_DEFAULT);
         let terms =
             RunLimits { lasts: Some(lasts), rate: Some(shape.rate()), ..Default::default() };
-        let clients = self.size.clients.max(FOUNDERS + shape.rate() / IN_FLIGHT_PART);
+        let clients = self.size.clients.max(CREATOR_CLIENTS + shape.rate() / IN_FLIGHT_PART);
         let plan = Plan { job: Job::Kubernetes(plane), tracks: &TRACKS, terms };
-        let mut report = attend(plan, clients)?;
+        let mut report = run_plan(plan, clients)?;
         // The checks after the load do not count.
         report.seconds = report.seconds.min(lasts.as_secs_f64());
         let tracks: Vec<_> = report.tracks.iter().map(|(_, stats)| stats.clone()).collect();

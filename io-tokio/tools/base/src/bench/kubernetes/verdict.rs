@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{DISORDER, LOST, MISSED, Shape};
+use super::{ClusterShape, DISORDER, LOST, MISSED};
 use crate::bench::Stats;
 
 /// The limits of the 99th percentiles.
@@ -13,7 +13,7 @@ const DONE_MIN: f64 = 0.98;
 
 /// The result of a run, in a line.
 pub(in crate::bench) struct Verdict {
-    shape: Shape,
+    shape: ClusterShape,
     rate: f64,
     write_millis: f64,
     lag_millis: f64,
@@ -23,7 +23,7 @@ pub(in crate::bench) struct Verdict {
 }
 
 impl Verdict {
-    pub(super) fn of(shape: Shape, tracks: &[Stats], seconds: f64) -> Self {
+    pub(super) fn of(shape: ClusterShape, tracks: &[Stats], seconds: f64) -> Self {
         let mut errors = tracks.iter().flat_map(|stats| stats.errors.keys());
         let serious =
             |error: &String| [LOST, DISORDER, MISSED].into_iter().find(|it| error.contains(it));
@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn a_load_is_held_only_within_all_limits() {
-        let shape = Shape { nodes: 1_000, pods_per_node: 9, compact_interval: Duration::ZERO };
+        let shape =
+            ClusterShape { nodes: 1_000, pods_per_node: 9, compact_interval: Duration::ZERO };
         let verdict = |writes: u64, millis: [u64; 2], error: Option<&str>| {
             let mut tracks = millis.map(|millis| {
                 let mut stats = Stats::default();

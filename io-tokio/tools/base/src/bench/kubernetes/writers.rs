@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use tonic::Status;
 
-use super::acknowledged::Known;
+use super::acknowledged::ObjectState;
 use super::{ControlPlane, LOST, PREFIX, WRITES, objects};
 use crate::bench::work::{mod_revision_after, update_if};
 use crate::bench::{Connection, Step, Work, spread};
@@ -24,24 +24,24 @@ const POD_LIFE: u64 = 5;
 const POD_ABSENCE: u64 = 20 * POD_LIFE + 1;
 
 /// Creates the objects that are missing, one batch in each turn.
-pub(super) struct Founder {
+pub(super) struct ObjectCreator {
     pub(super) connection: Connection,
     pub(super) plane: Arc<ControlPlane>,
 }
 
-impl Work for Founder {
+impl Work for ObjectCreator {
     async fn step(&mut self, batch: u64) -> Step {
         (WRITES, self.create(batch).await)
     }
 }
 
-impl Founder {
+impl ObjectCreator {
     async fn create(&self, batch: u64) -> Result<(), Status> {
         let ControlPlane { shape, acknowledged, .. } = &*self.plane;
         let is_missing = |object: &u64| {
             let known =
                 acknowledged.take(*object).inspect(|known| acknowledged.put(*object, *known));
-            known == Some(Known::certain(0))
+            known == Some(ObjectState::certain(0))
         };
         let missing: Vec<u64> = shape.batch(batch).filter(is_missing).collect();
         if missing.is_empty() {
@@ -55,7 +55,9 @@ impl Founder {
         };
         let all = TxnRequest { success: missing.iter().map(put).collect(), ..Default::default() };
         let revision = mod_revision_after(&self.connection.kv().txn(all).await?.into_inner());
-        missing.into_iter().for_each(|object| acknowledged.put(object, Known::certain(revision)));
+        missing
+            .into_iter()
+            .for_each(|object| acknowledged.put(object, ObjectState::certain(revision)));
         Ok(())
     }
 }
@@ -104,7 +106,7 @@ impl Writer {
     async fn compare_and_write(
         &self,
         object: u64,
-        known: &mut Known,
+        known: &mut ObjectState,
         deletes: bool,
     ) -> Result<(), Status> {
         let shape = self.plane.shape;
@@ -123,10 +125,10 @@ impl Writer {
             let answer = answer?.into_inner();
             let revision = mod_revision_after(&answer);
             if answer.succeeded {
-                *known = Known::certain(if deletes { 0 } else { revision });
+                *known = ObjectState::certain(if deletes { 0 } else { revision });
                 return self.acknowledge(revision);
             }
-            if !std::mem::replace(known, Known::certain(revision)).allows(revision) {
+            if !std::mem::replace(known, ObjectState::certain(revision)).allows(revision) {
                 return Err(Status::data_loss(LOST));
             }
         }

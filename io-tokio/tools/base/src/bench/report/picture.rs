@@ -22,7 +22,7 @@ const CURVE_STEPS: i32 = 40;
 const DECADE_STEPS: f64 = 20.0;
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
-type Drawn = Result<(), Box<dyn Error>>;
+type DrawResult = Result<(), Box<dyn Error>>;
 /// The name and the points of a line.
 type NamedLine<'a> = (&'a str, Vec<(f64, f64)>);
 
@@ -33,7 +33,7 @@ pub(in crate::bench) fn draw(report: &Report<'_>) -> Result<String, String> {
     Ok(svg)
 }
 
-fn draw_into(svg: &mut String, report: &Report<'_>) -> Drawn {
+fn draw_into(svg: &mut String, report: &Report<'_>) -> DrawResult {
     let area = SVGBackend::with_string(svg, (WIDTH, HEIGHT)).into_drawing_area();
     area.fill(&WHITE)?;
     let (title, charts) = area.split_vertically(TITLE_HEIGHT);
@@ -42,14 +42,14 @@ fn draw_into(svg: &mut String, report: &Report<'_>) -> Drawn {
         report.benchmark, report.load.clients, report.load.connections, report.seconds
     );
     title.draw(&Text::new(text, (16, 12), (FONT, 20)))?;
-    let courses = |series: fn(&Stats) -> Vec<(f64, f64)>| -> Vec<NamedLine<'_>> {
+    let lines = |series: fn(&Stats) -> Vec<(f64, f64)>| -> Vec<NamedLine<'_>> {
         let seen = report.tracks.iter().filter(|(_, stats)| stats.ops() > 0);
         seen.map(|(name, stats)| (*name, series(stats))).collect()
     };
     let panels = charts.split_evenly((3, 1));
-    distribution(&panels[0], &courses(percentages))?;
-    percentiles(&panels[1], &courses(curve))?;
-    throughput(&panels[2], &courses(rates))?;
+    distribution(&panels[0], &lines(percentages))?;
+    percentiles(&panels[1], &lines(curve))?;
+    throughput(&panels[2], &lines(rates))?;
     area.present()?;
     Ok(())
 }
@@ -89,8 +89,8 @@ fn rates(stats: &Stats) -> Vec<(f64, f64)> {
 }
 
 /// The range of an axis, which is never empty.
-fn bounds(courses: &[NamedLine<'_>], of: fn(&(f64, f64)) -> f64) -> (f64, f64) {
-    let all = || courses.iter().flat_map(|(_, points)| points.iter().map(of));
+fn bounds(lines: &[NamedLine<'_>], of: fn(&(f64, f64)) -> f64) -> (f64, f64) {
+    let all = || lines.iter().flat_map(|(_, points)| points.iter().map(of));
     let least = all().fold(f64::INFINITY, f64::min);
     let most = all().fold(0.0, f64::max);
     if least < most { (least, most) } else { (least.min(most), most.max(least.min(1.0)) + 1.0) }
@@ -103,9 +103,9 @@ fn frame<'a, 'b>(area: &'a Area<'b>, caption: &str) -> ChartBuilder<'a, 'static,
     chart
 }
 
-fn distribution(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
-    let (least, most) = bounds(courses, |it| it.0);
-    let (_, percentage_max) = bounds(courses, |it| it.1);
+fn distribution(area: &Area<'_>, lines: &[NamedLine<'_>]) -> DrawResult {
+    let (least, most) = bounds(lines, |&(x, _)| x);
+    let (_, percentage_max) = bounds(lines, |&(_, y)| y);
     let mut chart = frame(area, "latency: share of operations, %")
         .build_cartesian_2d((least..most * 1.05).log_scale(), 0.0..percentage_max * 1.1)?;
     chart
@@ -114,7 +114,7 @@ fn distribution(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
         .x_desc("milliseconds")
         .x_label_formatter(&millis)
         .draw()?;
-    for ((name, points), colour) in courses.iter().zip(COLOURS) {
+    for ((name, points), colour) in lines.iter().zip(COLOURS) {
         let filled = AreaSeries::new(points.iter().copied(), 0.0, colour.mix(0.2));
         chart
             .draw_series(filled.border_style(colour.stroke_width(2)))?
@@ -125,9 +125,9 @@ fn distribution(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
     Ok(())
 }
 
-fn percentiles(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
-    let (_, nines) = bounds(courses, |it| it.0);
-    let (least, most) = bounds(courses, |it| it.1);
+fn percentiles(area: &Area<'_>, lines: &[NamedLine<'_>]) -> DrawResult {
+    let (_, nines) = bounds(lines, |&(x, _)| x);
+    let (least, most) = bounds(lines, |&(_, y)| y);
     let least = least.max(most / 1e6).max(1e-6);
     let mut chart = frame(area, "latency: milliseconds within which a share of operations ended")
         .build_cartesian_2d(0.0..nines, (least * 0.9..most * 1.1).log_scale())?;
@@ -138,20 +138,20 @@ fn percentiles(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
         .x_label_formatter(&|nines| percent(*nines))
         .y_label_formatter(&millis)
         .draw()?;
-    for ((name, points), colour) in courses.iter().zip(COLOURS) {
+    for ((name, points), colour) in lines.iter().zip(COLOURS) {
         let line = LineSeries::new(points.iter().copied(), colour.stroke_width(2));
         chart.draw_series(line)?.label(*name).legend(move |at| marker(at, colour));
     }
     Ok(())
 }
 
-fn throughput(area: &Area<'_>, courses: &[NamedLine<'_>]) -> Drawn {
-    let (_, seconds) = bounds(courses, |it| it.0);
-    let (_, most) = bounds(courses, |it| it.1);
+fn throughput(area: &Area<'_>, lines: &[NamedLine<'_>]) -> DrawResult {
+    let (_, seconds) = bounds(lines, |&(x, _)| x);
+    let (_, most) = bounds(lines, |&(_, y)| y);
     let mut chart =
         frame(area, "operations per second").build_cartesian_2d(0.0..seconds, 0.0..most * 1.1)?;
     chart.configure_mesh().light_line_style(WHITE).x_desc("seconds").draw()?;
-    for ((_, points), colour) in courses.iter().zip(COLOURS) {
+    for ((_, points), colour) in lines.iter().zip(COLOURS) {
         chart.draw_series(LineSeries::new(points.iter().copied(), colour.stroke_width(2)))?;
     }
     Ok(())

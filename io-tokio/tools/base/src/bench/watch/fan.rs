@@ -55,7 +55,7 @@ pub enum Watched {
     Each,
 }
 
-/// A load of watchers and writers.
+/// A fan-out load: a few writers, each of whose puts is sent to many watchers.
 #[derive(Clone, Debug)]
 pub struct Fan {
     /// Watch streams.
@@ -144,8 +144,12 @@ impl Fan {
         let threads = load.busy_threads();
         let seen = on_threads(threads, bench_run, async |thread| {
             let all_stats = Rc::new(RefCell::new(vec![Stats::default(); TRACKS]));
-            let part =
-                Part { thread, threads, shared: shared.clone(), all_stats: all_stats.clone() };
+            let part = ThreadTasks {
+                thread,
+                threads,
+                shared: shared.clone(),
+                all_stats: all_stats.clone(),
+            };
             let running = part.run(target, load);
             bench_run.unless_stopped(running).await.unwrap_or(Ok(()))?;
             Ok(all_stats.take())
@@ -156,14 +160,14 @@ impl Fan {
 
 /// The tasks of one thread.
 #[derive(Clone)]
-struct Part {
+struct ThreadTasks {
     thread: usize,
     threads: usize,
     shared: Arc<Shared>,
     all_stats: Rc<RefCell<Vec<Stats>>>,
 }
 
-impl Part {
+impl ThreadTasks {
     async fn run(&self, target: &Target, load: &Load) -> Outcome<()> {
         let numbers = |all: usize| (self.thread..all).step_by(self.threads);
         let mut connections = Vec::new();

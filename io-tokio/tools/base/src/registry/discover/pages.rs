@@ -33,7 +33,7 @@ use tracing::info;
 use super::sockets::{CODES, Responder};
 use crate::command_line::Failure;
 use crate::command_line::page::{JSON, TEXT, page, port};
-use crate::registry::state::{Listed, Name, Registry, by_service, list_all, list_served};
+use crate::registry::state::{ListedInstance, Name, Registry, by_service, list_all, list_served};
 
 /// Most bytes of lists that wait for their clients.
 const UNSENT_BYTES_MAX: u32 = 256 << 20;
@@ -80,12 +80,12 @@ struct Pages {
 }
 
 /// A body that counts as unsent until it is dropped.
-struct Unsent {
+struct UnsentBody {
     body: Vec<u8>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl AsRef<[u8]> for Unsent {
+impl AsRef<[u8]> for UnsentBody {
     fn as_ref(&self) -> &[u8] {
         &self.body
     }
@@ -122,7 +122,7 @@ impl Pages {
         &self,
         name: &str,
         query: &str,
-        encode: fn(Vec<Listed>) -> serde_json::Result<Vec<u8>>,
+        encode: fn(Vec<ListedInstance>) -> serde_json::Result<Vec<u8>>,
     ) -> Response<Full<Bytes>> {
         let instances = match self.instances(name, query) {
             Ok(instances) => instances,
@@ -131,12 +131,18 @@ impl Pages {
         let body = encode(instances).expect("all names are text");
         let bytes = u32::try_from(body.len()).unwrap_or(u32::MAX).min(UNSENT_BYTES_MAX);
         match self.unsent.clone().try_acquire_many_owned(bytes) {
-            Ok(_permit) => page(StatusCode::OK, JSON, Bytes::from_owner(Unsent { body, _permit })),
+            Ok(_permit) => {
+                page(StatusCode::OK, JSON, Bytes::from_owner(UnsentBody { body, _permit }))
+            }
             Err(_) => page(StatusCode::SERVICE_UNAVAILABLE, TEXT, "Too many lists are unread.\n"),
         }
     }
 
-    fn instances(&self, name: &str, query: &str) -> Result<Vec<Listed>, (StatusCode, String)> {
+    fn instances(
+        &self,
+        name: &str,
+        query: &str,
+    ) -> Result<Vec<ListedInstance>, (StatusCode, String)> {
         let wrong = |why| (StatusCode::BAD_REQUEST, why);
         let name = if name.is_empty() { Name::default() } else { name.parse().map_err(wrong)? };
         let value = |wanted: &str| {
@@ -203,7 +209,7 @@ impl Pages {
 }
 
 /// An instance as a target of Prometheus, whose names of labels have few characters.
-fn target(listed: &Listed) -> Value {
+fn target(listed: &ListedInstance) -> Value {
     let mut labels = json!({
         "__meta_quorate_service": listed.service(),
         "__meta_quorate_id": listed.instance.id(),

@@ -26,10 +26,10 @@ use domain::base::{Message, MessageBuilder, StaticCompressor, ToName, Ttl};
 use quorate_proto::mvccpb::KeyValue;
 
 pub(crate) use rate_limit::RateLimit;
-use records::{Found, RecordSet};
+use records::{LookupResult, RecordSet};
 pub(crate) use zones::{Rules, Zones};
 
-use super::state::{Change, Name, Policy, Registry, Sight, Source, Update};
+use super::state::{Change, Detection, Name, Policy, Registry, Source, Update};
 
 /// Largest datagram for a client without EDNS.
 const PLAIN_BYTES_MAX: u16 = 512;
@@ -80,13 +80,15 @@ pub(crate) fn answer(
         Transport::Tcp => u16::MAX,
     });
     let found = match &question {
-        _ if query.header().opcode() != Opcode::QUERY => Found::error(OptRcode::NOTIMP),
-        _ if edns.is_none() => Found::error(OptRcode::FORMERR),
-        _ if opt.is_some_and(|opt| opt.version() > 0) => Found::error(OptRcode::BADVERS),
-        None => Found::error(OptRcode::FORMERR),
-        Some(it) if ![Class::IN, Class::ANY].contains(&it.qclass()) => Found::refused(),
-        Some(it) if [Rtype::AXFR, Rtype::IXFR].contains(&it.qtype()) => Found::refused(),
-        Some(_) if transport == Transport::Limited => Found { is_cut: true, ..Found::default() },
+        _ if query.header().opcode() != Opcode::QUERY => LookupResult::error(OptRcode::NOTIMP),
+        _ if edns.is_none() => LookupResult::error(OptRcode::FORMERR),
+        _ if opt.is_some_and(|opt| opt.version() > 0) => LookupResult::error(OptRcode::BADVERS),
+        None => LookupResult::error(OptRcode::FORMERR),
+        Some(it) if ![Class::IN, Class::ANY].contains(&it.qclass()) => LookupResult::refused(),
+        Some(it) if [Rtype::AXFR, Rtype::IXFR].contains(&it.qtype()) => LookupResult::refused(),
+        Some(_) if transport == Transport::Limited => {
+            LookupResult { is_cut: true, ..LookupResult::default() }
+        }
         Some(question) => {
             let name = Name::of_labels(question.qname().iter().rev().map(|it| it.as_slice()));
             search::find(zones, registries, &name, question.qtype(), bytes_max, query.header().id())
@@ -126,7 +128,7 @@ pub(crate) fn answer(
     header.set_aa([OptRcode::NOERROR, OptRcode::NXDOMAIN].contains(&found.code));
     header.set_tc((found.is_cut || !fits) && transport != Transport::Tcp);
     header.set_rcode(found.code.rcode());
-    let Found { code, without_address, .. } = found;
+    let LookupResult { code, without_address, .. } = found;
     Some(Answer { packet: builder.finish().into_target(), code, without_address })
 }
 
@@ -165,7 +167,7 @@ pub fn fixed_server(keys: Vec<KeyValue>) -> impl Fn(&[u8], Option<u16>) -> Optio
     let changes = keys.into_iter().map(Change::Put).collect();
     registry.apply(
         Duration::ZERO,
-        Update { revision: 1, changes, sight: Sight::Seen },
+        Update { revision: 1, changes, detection: Detection::Prompt },
         &BTreeMap::new(),
     );
     let rules = Rules { ttl: 5, records_max: usize::MAX, aliases_outside_hosts: false };

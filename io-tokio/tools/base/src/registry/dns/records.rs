@@ -22,7 +22,7 @@ pub(super) struct RecordSet {
 
 /// The content of an answer.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct LookupResult {
     pub(super) code: OptRcode,
     pub(super) answers: Vec<RecordSet>,
     pub(super) authority: Option<RecordSet>,
@@ -33,13 +33,13 @@ pub(super) struct Found {
     pub(super) without_address: Option<Name>,
 }
 
-impl Default for Found {
+impl Default for LookupResult {
     fn default() -> Self {
         Self::error(OptRcode::NOERROR)
     }
 }
 
-impl Found {
+impl LookupResult {
     pub(super) fn error(code: OptRcode) -> Self {
         Self {
             code,

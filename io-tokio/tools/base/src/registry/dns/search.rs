@@ -12,7 +12,7 @@ use std::ops::Deref;
 use domain::base::iana::{OptRcode, Rtype};
 use domain::rdata::{Cname, Ns};
 
-use super::records::{Found, RecordSet, record, wire};
+use super::records::{LookupResult, RecordSet, record, wire};
 use super::zones::{Zone, Zones};
 use crate::registry::state::{Host, Instance, Name, Registry, choose};
 
@@ -36,18 +36,18 @@ pub(super) fn find<R: Deref<Target = Registry>>(
     kind: Rtype,
     bytes_max: usize,
     turn: u16,
-) -> Found {
-    let Some(mut zone) = zones.around(queried) else { return Found::refused() };
+) -> LookupResult {
+    let Some(mut zone) = zones.around(queried) else { return LookupResult::refused() };
     let count_max = bytes_max / RECORD_BYTES_MIN;
     let search = Search { zones, registries, count_max, turn: turn.into() };
-    let mut found = Found::default();
+    let mut found = LookupResult::default();
     let mut aliases = Vec::new();
     loop {
         let name = aliases.last().unwrap_or(queried);
         let mut lookup = search.lookup(zone, name, kind);
         if !lookup.is_known {
             // "No such name" would be believed, and kept in caches.
-            return Found::error(OptRcode::SERVFAIL);
+            return LookupResult::error(OptRcode::SERVFAIL);
         }
         lookup.set.owner = aliases.last().map(wire);
         found.is_cut = lookup.is_cut;

@@ -170,7 +170,7 @@ const RULES: Rules = Rules { ttl: 5, records_max: 100, aliases_outside_hosts: fa
 fn registry(keys: &[(impl AsRef<str>, impl AsRef<str>)]) -> Registry {
     let mut registry = Registry::new(vec!["skydns".parse().unwrap()], Policy::default());
     let changes = keys.iter().map(|(path, value)| Change::Put(put(path.as_ref(), value.as_ref())));
-    let update = Update { revision: 1, changes: changes.collect(), sight: Sight::Seen };
+    let update = Update { revision: 1, changes: changes.collect(), detection: Detection::Prompt };
     registry.apply(Duration::ZERO, update, &BTreeMap::new());
     registry
 }

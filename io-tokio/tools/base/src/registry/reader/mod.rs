@@ -26,7 +26,7 @@ use tonic::{Request, Status, Streaming};
 use tracing::{info, warn};
 
 use super::link::{Link, is_mistake};
-use super::state::{Change, Lease, Maintenance, Notice, Registry, Sight, Update, shortened};
+use super::state::{Change, Detection, Lease, Maintenance, Notice, Registry, Update, shortened};
 use super::state_file::StateFile;
 use crate::client::watch::Requests;
 use crate::client::{CallError, Connection, Keys, Refusal, copied, plain, prefix_range};
@@ -109,20 +109,22 @@ pub(super) struct Reader {
     /// The ranges that the user may not read, and those that are read in their place.
     denied: BTreeMap<KeyRange, Vec<KeyRange>>,
     watch: Option<Watch>,
-    /// The meaning of the next deletions, and the time of the last sign of the cluster.
-    sight: Sight,
-    heard: Instant,
+    /// How soon the deletions that the next list reveals were noticed.
+    detection: Detection,
+    /// When the last list or watch response arrived.
+    heard_at: Instant,
     /// When leases and denied ranges were last asked about.
-    checked: Instant,
-    retried: Instant,
+    checked_at: Instant,
+    retried_at: Instant,
     /// Whether the command goes on even if this cluster refuses its user.
     is_remote: bool,
     /// The revision of the last list.
     listed: i64,
     file: Option<StateFile>,
     pause: Duration,
-    /// The start, and its time since 1970. Later changes of the system's time have no effect.
-    started: (Instant, Duration),
+    started_at: Instant,
+    /// The time since 1970 at the start. Later changes of the system's time have no effect.
+    started_since_epoch: Duration,
 }
 
 impl Reader {
@@ -135,15 +137,16 @@ impl Reader {
             ranges: BTreeSet::new(),
             denied: BTreeMap::new(),
             watch: None,
-            sight: Sight::Unseen,
-            heard: now,
-            checked: now,
-            retried: now,
+            detection: Detection::AfterRestart,
+            heard_at: now,
+            checked_at: now,
+            retried_at: now,
             is_remote: false,
             listed: 0,
             file: None,
             pause: PAUSE_MIN,
-            started: (now, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()),
+            started_at: now,
+            started_since_epoch: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
         }
     }
 
@@ -238,25 +241,28 @@ impl Reader {
         let was_read = |key: &[u8]| ranges.iter().any(|range| range.has(key));
         let (update, has_services) = {
             let registry = self.shared.read();
-            let sight = if revision < registry.revision { Sight::Unseen } else { self.sight };
+            // A revision that has gone back means that the cluster was restored.
+            let detection =
+                if revision < registry.revision { Detection::AfterRestart } else { self.detection };
             let has_services = registry.sources().iter().all(|it| was_read(it.prefix.as_bytes()));
             (
-                Update { revision, changes: registry.differences(was_read, keys), sight },
+                Update { revision, changes: registry.differences(was_read, keys), detection },
                 has_services,
             )
         };
         self.apply(update).await;
         if has_services {
-            self.sight = Sight::Seen;
+            self.detection = Detection::Prompt;
         }
-        self.heard = Instant::now();
+        self.heard_at = Instant::now();
         Ok(())
     }
 
-    /// Lists again if this process has stood still, since old changes may be waiting in the watch.
+    /// Drops the watch after a long silence, as when this process was paused, so that the next step
+    /// lists again. Otherwise old changes that wait in the watch would count as prompt.
     fn note_silence(&mut self) {
-        if self.sight == Sight::Seen && self.heard.elapsed() > SILENCE_MAX {
-            self.sight = Sight::Late;
+        if self.detection == Detection::Prompt && self.heard_at.elapsed() > SILENCE_MAX {
+            self.detection = Detection::Late;
             self.watch = None;
         }
     }
@@ -284,10 +290,12 @@ impl Reader {
 
     /// Asks what no watch tells: how long leases live, and whether a permission was granted.
     async fn check(&mut self) {
-        if self.checked.elapsed() < CHECK_INTERVAL || self.heard.elapsed() > 2 * PROGRESS_INTERVAL {
+        if self.checked_at.elapsed() < CHECK_INTERVAL
+            || self.heard_at.elapsed() > 2 * PROGRESS_INTERVAL
+        {
             return;
         }
-        self.checked = Instant::now();
+        self.checked_at = Instant::now();
         let keys = self.shared.write().leases_to_check(self.now());
         let leases = self.ask_leases(keys.iter().map(|(_, lease)| *lease).collect()).await;
         self.change(|registry, now| {
@@ -302,7 +310,7 @@ impl Reader {
             return Err(self.link.failure(error));
         }
         self.watch = None;
-        self.sight = Sight::Late;
+        self.detection = Detection::Late;
         self.shared.write().is_current = false;
         self.link.fail(error).await;
         // Readers that lost their member together do not list together.
@@ -345,7 +353,7 @@ impl Reader {
         let until = until.map_or(watch.ask_at, |until| until.min(watch.ask_at));
         if let Ok(answer) = timeout_at(until, watch.answers.message()).await {
             let answer = answer.map_err(plain)?;
-            if self.heard.elapsed() > SILENCE_MAX {
+            if self.heard_at.elapsed() > SILENCE_MAX {
                 // The next step lists.
                 return Ok(());
             }
@@ -373,9 +381,11 @@ impl Reader {
         self.link.succeed();
         self.shared.write().is_current = true;
         self.pause = PAUSE_MIN;
-        self.heard = Instant::now();
-        // The watches of several ranges are not in step.
+        self.heard_at = Instant::now();
+        // The watches of several ranges are not in step, so an event may be older than the
+        // registry. Its revision must not go back for that.
         let mut revision = self.shared.read().revision;
+        // The watch starts at the revision of the list, whose events the list already reflects.
         let change = |event: &Event| {
             let kv: &KeyValue = event.kv.as_ref().filter(|kv| kv.mod_revision > self.listed)?;
             revision = revision.max(kv.mod_revision);
@@ -386,7 +396,7 @@ impl Reader {
         };
         let changes: Vec<_> = answer.events.iter().filter_map(change).collect();
         if !changes.is_empty() {
-            self.apply(Update { revision, changes, sight: Sight::Seen }).await;
+            self.apply(Update { revision, changes, detection: Detection::Prompt }).await;
         }
         Ok(())
     }
@@ -410,7 +420,7 @@ impl Reader {
     }
 
     fn now(&self) -> Duration {
-        self.started.1 + self.started.0.elapsed()
+        self.started_since_epoch + self.started_at.elapsed()
     }
 
     fn change(&self, change: impl FnOnce(&mut Registry, Duration)) {

@@ -109,8 +109,8 @@ impl Reader {
 
     /// Lists again if a permission has been granted.
     pub(super) async fn retry_denied(&mut self) {
-        if self.retried.elapsed() >= DENIED_INTERVAL {
-            self.retried = Instant::now();
+        if self.retried_at.elapsed() >= DENIED_INTERVAL {
+            self.retried_at = Instant::now();
             for (key, range_end) in self.denied.keys().map(KeyRange::bounds) {
                 let request =
                     RangeRequest { key, range_end, count_only: true, ..Default::default() };

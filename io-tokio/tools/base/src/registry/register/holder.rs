@@ -24,10 +24,14 @@ use crate::registry::link::{Link, is_mistake};
 const WITHIN_MIN: Duration = Duration::from_secs(1);
 
 /// The two sides of a watch stream.
-type Watch = (Requests, Streaming<WatchResponse>);
+struct Watch {
+    /// Keeps the stream open.
+    _requests: Requests,
+    answers: Streaming<WatchResponse>,
+}
 
 /// Holds one key.
-pub(super) struct Holder {
+pub(super) struct KeyHolder {
     link: Link,
     key: Bytes,
     value: Bytes,
@@ -39,7 +43,7 @@ pub(super) struct Holder {
     changes: Option<Watch>,
 }
 
-impl Holder {
+impl KeyHolder {
     pub(super) fn new(mut link: Link, key: Bytes, value: Bytes, ttl: Duration) -> Self {
         // A member that hangs must leave time to renew the lease at another.
         link.within = link.within.min((ttl / RENEWALS_PER_TTL).max(WITHIN_MIN));
@@ -49,7 +53,8 @@ impl Holder {
         Self { link, key, value, ttl, registration, started, has_registered: false, changes: None }
     }
 
-    /// Holds the key while it is wanted. Returns only for a mistake before the first registration.
+    /// Keeps the key registered while `wanted` is true. Returns only if the flags or permissions
+    /// turn out to be wrong before the first registration.
     pub(super) async fn hold(&mut self, mut wanted: watch::Receiver<bool>) -> Failure {
         loop {
             self.registration.set_wanted(*wanted.borrow_and_update());
@@ -85,7 +90,11 @@ impl Holder {
         let create = WatchCreateRequest { key: self.key.clone(), ..Default::default() };
         let watch = async |connection: Connection| {
             let (requests, outgoing) = Requests::new(vec![create.clone()]);
-            Ok(connection.watch().watch(outgoing).await?.map(|answers| (requests, answers)))
+            Ok(connection
+                .watch()
+                .watch(outgoing)
+                .await?
+                .map(|answers| Watch { _requests: requests, answers }))
         };
         self.link.call(watch).await.ok()
     }
@@ -101,7 +110,8 @@ impl Holder {
     }
 
     async fn execute(&mut self, call: Call) -> Result<(), CallError> {
-        // This holds if a signal interrupts the call.
+        // A signal may cancel this future after the server has executed the call. So the call is
+        // recorded as failed first, and its real outcome afterwards.
         self.registration.handle(self.started.elapsed(), call, Outcome::Failed);
         let outcome = match self.call(call).await {
             Err(error) if error.refusal() == Some(Refusal::LeaseNotFound) => Outcome::LeaseGone,
@@ -151,12 +161,13 @@ impl Holder {
             Call::Put { lease, found } => {
                 let put =
                     PutRequest { key, value: self.value.clone(), lease, ..Default::default() };
-                let is_written = self.change(found, Request::RequestPut(put)).await?;
+                let is_written = self.write_if_lease(found, Request::RequestPut(put)).await?;
                 if is_written { Outcome::Done } else { Outcome::Conflict }
             }
             Call::Delete(lease) => {
+                // The comparison of the lease spares a key that another process has taken over.
                 let delete = DeleteRangeRequest { key, ..Default::default() };
-                self.change(lease, Request::RequestDeleteRange(delete)).await?;
+                self.write_if_lease(lease, Request::RequestDeleteRange(delete)).await?;
                 Outcome::Done
             }
         })
@@ -178,7 +189,7 @@ impl Holder {
     }
 
     /// Changes the key if it has this lease, and says whether it had. A missing key has lease 0.
-    async fn change(&self, lease: i64, change: Request) -> Result<bool, CallError> {
+    async fn write_if_lease(&self, lease: i64, change: Request) -> Result<bool, CallError> {
         let request = TxnRequest {
             compare: vec![Compare {
                 key: self.key.clone(),
@@ -202,6 +213,6 @@ async fn next(registration: &Registration, started: Instant) -> Option<Call> {
 
 /// Waits for a response of the watch, if there is one, and says whether the watch goes on.
 async fn changed(changes: &mut Option<Watch>) -> Option<bool> {
-    let response = changes.as_mut()?.1.message().await;
+    let response = changes.as_mut()?.answers.message().await;
     Some(matches!(response, Ok(Some(response)) if !response.canceled))
 }

@@ -35,7 +35,7 @@ use crate::client::{ClusterArgs, Session};
 use crate::command_line::Failure;
 use crate::command_line::flags::duration;
 use check::Check;
-use holder::Holder;
+use holder::KeyHolder;
 use registration::Health;
 use service::Service;
 
@@ -181,7 +181,7 @@ pub(super) async fn run(args: Arguments, session: &Session) -> Result<(), Failur
     let checks = (1..).zip(&args.check).map(parse).collect::<Result<Vec<_>, _>>()?;
     let dialer = check::dialer(args.check_cacert.as_deref(), args.check_insecure);
     let dialer = dialer.map_err(Failure::new)?;
-    let mut holder = Holder::new(Link::new(session).await?, key, value, args.ttl);
+    let mut holder = KeyHolder::new(Link::new(session).await?, key, value, args.ttl);
     let service = Service::start(&args.command, args.stop_signal).await;
     let mut service =
         service.map_err(|it| Failure::new(format!("cannot start the command: {it}")))?;

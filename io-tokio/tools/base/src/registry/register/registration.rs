@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Each round reads the key again, so it does not matter how the lease or the key was lost.
-//! A lease is never revoked: by the one that is left, readers tell a withdrawal from an outage.
+//! A lease is never revoked. If a key is gone while its lease lives, readers know that the instance
+//! has withdrawn, and is not merely cut off from the cluster.
 //!
 //! Two processes may want one key. The lease that a process finds at its first read is its
 //! predecessor's, and it takes the key from that one. It yields to any other lease while that is
@@ -19,8 +20,8 @@ use crate::client::RENEWALS_PER_TTL;
 /// Pause after a failed call.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Whether the owner of a lease still renews it, by the whole seconds that are left of it. A
-/// predecessor returns before the lease of a dead successor expires, so the key never vanishes.
+/// Whether the owner of a lease still renews it: about half of its TTL or more is left. So a
+/// process on standby takes the key back before the lease of its dead successor expires.
 pub(crate) fn is_renewed(left: i64, granted: i64) -> bool {
     left >= 0 && (left + 1) * 2 > granted
 }
@@ -28,24 +29,27 @@ pub(crate) fn is_renewed(left: i64, granted: i64) -> bool {
 /// Turns the results of checks into health. An instance starts unhealthy.
 #[derive(Debug)]
 pub(crate) struct Health {
+    /// Consecutive successes that make an instance healthy.
     rise: u32,
+    /// Consecutive failures that make it unhealthy.
     fall: u32,
     is_healthy: bool,
-    /// Results in a row that say otherwise.
-    against: u32,
+    /// Consecutive results that contradict `is_healthy`.
+    contrary_results: u32,
 }
 
 impl Health {
     pub(crate) fn new(rise: u32, fall: u32) -> Self {
-        Self { rise, fall, is_healthy: false, against: 0 }
+        Self { rise, fall, is_healthy: false, contrary_results: 0 }
     }
 
     /// Returns the new health, if this result changes it.
     pub(crate) fn handle(&mut self, has_passed: bool) -> Option<bool> {
-        self.against = if has_passed == self.is_healthy { 0 } else { self.against + 1 };
-        (self.against == if has_passed { self.rise } else { self.fall }).then(|| {
+        self.contrary_results =
+            if has_passed == self.is_healthy { 0 } else { self.contrary_results + 1 };
+        (self.contrary_results == if has_passed { self.rise } else { self.fall }).then(|| {
             self.is_healthy = has_passed;
-            self.against = 0;
+            self.contrary_results = 0;
             has_passed
         })
     }
@@ -87,30 +91,30 @@ pub(crate) enum Outcome {
 /// The state of one key.
 #[derive(Debug)]
 pub(crate) struct Registration {
-    round: Duration,
+    round_interval: Duration,
     is_wanted: bool,
     /// The next call while the key is wanted.
     next: Call,
     /// The lease with which the key may exist.
-    written: Option<i64>,
+    written_lease: Option<i64>,
     /// The lease that the first read found, or 0.
     predecessor: Option<i64>,
     is_standby: bool,
     /// The time of the last result.
-    handled: Duration,
+    handled_at: Duration,
     due: Duration,
 }
 
 impl Registration {
     pub(crate) fn new(ttl: Duration) -> Self {
         Self {
-            round: ttl / RENEWALS_PER_TTL,
+            round_interval: ttl / RENEWALS_PER_TTL,
             is_wanted: false,
             next: Call::Grant,
-            written: None,
+            written_lease: None,
             predecessor: None,
             is_standby: false,
-            handled: Duration::ZERO,
+            handled_at: Duration::ZERO,
             due: Duration::ZERO,
         }
     }
@@ -122,7 +126,7 @@ impl Registration {
 
     /// Begins the next round early. The pause bounds the calls if another program keeps writing.
     pub(crate) fn on_key_changed(&mut self) {
-        self.due = self.due.min(self.handled + RETRY_INTERVAL);
+        self.due = self.due.min(self.handled_at + RETRY_INTERVAL);
     }
 
     pub(crate) fn set_wanted(&mut self, is_wanted: bool) {
@@ -134,13 +138,14 @@ impl Registration {
 
     /// The next call and its time, unless nothing is left to do.
     pub(crate) fn poll(&self) -> Option<(Duration, Call)> {
-        let call = if self.is_wanted { self.next } else { Call::Delete(self.written?) };
+        let call = if self.is_wanted { self.next } else { Call::Delete(self.written_lease?) };
         Some((self.due, call))
     }
 
     pub(crate) fn handle(&mut self, now: Duration, call: Call, outcome: Outcome) {
+        // Even a put that failed may have taken effect, so a withdrawal must try to delete the key.
         if let Call::Put { lease, .. } = call {
-            self.written = Some(lease);
+            self.written_lease = Some(lease);
         }
         let (pause, next) = match (call, outcome) {
             (Call::Grant, Outcome::Granted(lease)) => (Duration::ZERO, Call::Read(lease)),
@@ -153,20 +158,20 @@ impl Registration {
                 let predecessor = *self.predecessor.get_or_insert(found);
                 self.is_standby = is_renewed && found != lease && found != predecessor;
                 match self.is_standby {
-                    true => (self.round, Call::Renew(lease)),
+                    true => (self.round_interval, Call::Renew(lease)),
                     false => (Duration::ZERO, Call::Put { lease, found }),
                 }
             }
             (Call::Read(lease) | Call::Put { lease, .. }, Outcome::Done) => {
-                self.written = Some(lease);
+                self.written_lease = Some(lease);
                 self.is_standby = false;
-                (self.round, Call::Renew(lease))
+                (self.round_interval, Call::Renew(lease))
             }
             (Call::Delete(lease), Outcome::Done) => {
-                self.written = None;
+                self.written_lease = None;
                 (Duration::ZERO, Call::Renew(lease))
             }
-            // The lease comes first: it may be about to expire.
+            // After a failure, renew before anything else: the lease may be about to expire.
             (
                 Call::Renew(lease)
                 | Call::Read(lease)
@@ -175,7 +180,7 @@ impl Registration {
                 _,
             ) => (RETRY_INTERVAL, Call::Renew(lease)),
         };
-        self.handled = now;
+        self.handled_at = now;
         self.due = now + pause;
         self.next = next;
     }

@@ -39,7 +39,8 @@ pub(super) fn parse_stop(text: &str) -> Result<Signal, String> {
     let text = text.to_ascii_uppercase();
     let text = text.strip_prefix("SIG").unwrap_or(&text);
     let found = known.iter().find(|(name, it)| text == *name || text.parse() == Ok(it.as_raw()));
-    found.map(|it| it.1).ok_or_else(|| format!("write one of {}", known.map(|it| it.0).join(", ")))
+    let error = || format!("write one of {}", known.map(|(name, _)| name).join(", "));
+    found.map(|&(_, signal)| signal).ok_or_else(error)
 }
 
 /// The caught signals, which no longer end or stop this process.
@@ -52,7 +53,7 @@ impl Signals {
         let by_terminal = |it| [Signal::TTIN, Signal::TTOU].contains(&it);
         let has_terminal = io::stderr().is_terminal();
         let wanted = platform::signals()
-            .filter(|it| !(OWN.contains(it) || has_terminal && by_terminal(*it)));
+            .filter(|it| !(OWN.contains(it) || (has_terminal && by_terminal(*it))));
         let mut signals = Self(Vec::new());
         wanted
             .filter(|it| *it != Signal::HUP || !is_hangup_ignored())

@@ -94,8 +94,10 @@ impl Target {
             opened => Some(opened?),
         };
         let is_file_writable = is_writable(&path);
-        let mut is_in_place = old.is_some() && (self.is_in_place || is_mount_point(&path))
-            || is_file_writable && !is_writable(&path.with_file_name(""));
+        // A rename can replace neither a mount point nor a file in a folder that is read-only.
+        let must_keep_inode = old.is_some() && (self.is_in_place || is_mount_point(&path));
+        let mut is_in_place =
+            must_keep_inode || (is_file_writable && !is_writable(&path.with_file_name("")));
         let folder = if is_in_place { scratch_folder(&path) } else { path.with_file_name("") };
         let temporary = folder.join(temporary_name(&path, age));
         // Nobody else may open it before it has its owner and mode.

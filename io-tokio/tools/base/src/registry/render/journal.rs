@@ -50,7 +50,7 @@ impl Entry {
         let written = self.new.iter().chain(std::iter::repeat(&b'\n'));
         let at = content.iter().zip(written).take_while(|(a, b)| a == b).count();
         let rest = self.old.as_ref().and_then(|old| old.get(at..)).unwrap_or_default();
-        content == self.new || self.is_in_place && content[at..] == *rest
+        content == self.new || (self.is_in_place && content[at..] == *rest)
     }
 }
 

@@ -11,7 +11,7 @@ use super::jinja::invalid;
 use super::templates::Templates;
 use crate::registry::datacenters::Registries;
 use crate::registry::reader::KeyRange;
-use crate::registry::state::{Listed, Name, by_service, list_served, shortened};
+use crate::registry::state::{ListedInstance, Name, by_service, list_served, shortened};
 
 /// Most keys and prefixes that the templates name. Each one is a watch.
 const RANGES_MAX: usize = 1000;
@@ -28,11 +28,11 @@ pub(super) enum Rendered {
 struct Context {
     registries: Registries,
     read: BTreeSet<KeyRange>,
-    notes: Mutex<Notes>,
+    notes: Mutex<LookupLog>,
 }
 
 #[derive(Default)]
-struct Notes {
+struct LookupLog {
     used: BTreeSet<KeyRange>,
     needed: Option<KeyRange>,
     /// The last key that did not exist, which probably caused an undefined value.
@@ -49,7 +49,7 @@ pub(super) fn render(
         Context { registries: registries.clone(), read: read.clone(), notes: Mutex::default() };
     let context = Arc::new(context);
     let texts = templates.render(|environment| add_functions(environment, &context));
-    let Notes { used, needed, absent } = std::mem::take(&mut *context.notes());
+    let LookupLog { used, needed, absent } = std::mem::take(&mut *context.notes());
     let describe = |error: Error| match absent.filter(|_| error.kind() == ErrorKind::UndefinedError)
     {
         Some(key) => format!("{error}; the key {key:?} does not exist"),
@@ -73,7 +73,7 @@ fn add_functions(environment: &mut Environment<'_>, context: &Arc<Context>) {
 }
 
 impl Context {
-    fn notes(&self) -> MutexGuard<'_, Notes> {
+    fn notes(&self) -> MutexGuard<'_, LookupLog> {
         self.notes.lock().expect("one thread uses it")
     }
 
@@ -124,7 +124,7 @@ impl Context {
         Ok(Serde(values).into())
     }
 
-    fn instances(&self, name: &Name, options: &Kwargs) -> Result<Vec<Listed>, Error> {
+    fn instances(&self, name: &Name, options: &Kwargs) -> Result<Vec<ListedInstance>, Error> {
         let datacenter: Option<&str> = options.get("datacenter")?;
         options.assert_all_used()?;
         let ranges = KeyRange::of_sources(&self.registries.local());

@@ -7,7 +7,7 @@
 use std::ops::Deref;
 
 use super::catalog::Slot;
-use super::{Instance, Listed, Name, Registry};
+use super::{Instance, ListedInstance, Name, Registry};
 
 /// The position of the registry that answers for a name; 0 if none has an instance.
 pub(crate) fn choose(all: &[impl Deref<Target = Registry>], name: &Name) -> usize {
@@ -50,17 +50,20 @@ impl Registry {
 
 /// The instances with an address that DNS answers for a name. For the root they are those of each
 /// service's own name.
-pub(crate) fn list_served(all: &[impl Deref<Target = Registry>], name: &Name) -> Vec<Listed> {
+pub(crate) fn list_served(
+    all: &[impl Deref<Target = Registry>],
+    name: &Name,
+) -> Vec<ListedInstance> {
     if *name == Name::default() {
         let served = list_all(all, name).into_iter().filter(|it| it.is_served == Some(true));
-        return served.map(|it| Listed { is_served: None, ..it }).collect();
+        return served.map(|it| ListedInstance { is_served: None, ..it }).collect();
     }
     let at = choose(all, name);
     answered(&all[at], name, at > 0).filter_map(|slot| listed(&all[at], slot)).collect()
 }
 
 /// All instances at and below a name: also those in maintenance, and in other data centres.
-pub(crate) fn list_all(all: &[impl Deref<Target = Registry>], name: &Name) -> Vec<Listed> {
+pub(crate) fn list_all(all: &[impl Deref<Target = Registry>], name: &Name) -> Vec<ListedInstance> {
     let mut instances = Vec::new();
     let mut chosen = None::<(Name, usize)>;
     for (position, registry) in all.iter().enumerate() {
@@ -70,15 +73,15 @@ pub(crate) fn list_all(all: &[impl Deref<Target = Registry>], name: &Name) -> Ve
             chosen.take_if(|(known, _)| *known != service);
             let (_, at) = chosen.get_or_insert_with(|| (service.clone(), choose(all, &service)));
             let is_served = Some(*at == position && !slot.is_in_maintenance);
-            instances.push(Listed { is_served, ..listed });
+            instances.push(ListedInstance { is_served, ..listed });
         }
     }
     instances
 }
 
-fn listed(registry: &Registry, slot: &Slot) -> Option<Listed> {
+fn listed(registry: &Registry, slot: &Slot) -> Option<ListedInstance> {
     let address = slot.instance.address.clone().filter(|_| !slot.instance.name.is_reverse())?;
-    Some(Listed {
+    Some(ListedInstance {
         instance: slot.instance.clone(),
         is_preserved: slot.loss.is_some(),
         is_served: None,

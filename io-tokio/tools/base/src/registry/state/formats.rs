@@ -58,7 +58,10 @@ impl FromStr for Source {
         let (name, prefix) = text.split_once(':').unwrap_or((text, ""));
         let found = FORMATS.into_iter().find(|(known, ..)| known.eq_ignore_ascii_case(name));
         let (_, format, usual) = found.ok_or_else(|| {
-            format!("write FORMAT:PREFIX, with one of {}", FORMATS.map(|it| it.0).join(", "))
+            format!(
+                "write FORMAT:PREFIX, with one of {}",
+                FORMATS.map(|(name, ..)| name).join(", ")
+            )
         })?;
         let prefix = Some(prefix).filter(|it| !it.is_empty()).or(usual);
         let prefix = prefix.ok_or_else(|| format!("name a prefix, as in {name}:services/"))?;

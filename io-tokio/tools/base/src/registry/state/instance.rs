@@ -60,7 +60,7 @@ impl Instance {
 
 /// An instance with an address, as lists and templates show it.
 #[derive(Clone, Debug)]
-pub(crate) struct Listed {
+pub(crate) struct ListedInstance {
     pub(crate) instance: Arc<Instance>,
     pub(crate) address: Address,
     /// Whether its key is gone, and self-preservation keeps it.
@@ -72,7 +72,7 @@ pub(crate) struct Listed {
     pub(crate) datacenter: Option<Arc<str>>,
 }
 
-impl Listed {
+impl ListedInstance {
     pub(crate) fn service(&self) -> String {
         self.instance.name.parent().to_string()
     }
@@ -96,14 +96,14 @@ impl Listed {
     }
 }
 
-impl serde::Serialize for Listed {
+impl serde::Serialize for ListedInstance {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.json().serialize(serializer)
     }
 }
 
 /// Groups instances by the names of their services.
-pub(crate) fn by_service(instances: Vec<Listed>) -> BTreeMap<String, Vec<Listed>> {
+pub(crate) fn by_service(instances: Vec<ListedInstance>) -> BTreeMap<String, Vec<ListedInstance>> {
     let mut services = BTreeMap::<_, Vec<_>>::new();
     for instance in instances {
         services.entry(instance.service()).or_default().push(instance);

@@ -1,10 +1,13 @@
-//! Tells an expiry from the other ways in which a key vanishes, by questions about its lease.
+//! Finds out whether a key vanished because its lease expired, by asking for the lease's TTL.
 //!
-//! | The key was | Sign |
+//! Only an expiry suggests that an instance is cut off from the cluster but still runs. So only
+//! such a key, a *loss*, may be [preserved](super::preservation). The other causes are:
+//!
+//! | The key was | How that is recognised |
 //! |---|---|
 //! | deleted, as `register` does it | its lease outlives it |
 //! | revoked, as go-zero does it | the lease ended before the time that it was last said to have |
-//! | missing in a list | none: the lease may have ended long after the key |
+//! | missing in a list | it is not: the lease may have ended long after the key |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -15,10 +18,11 @@ use bytes::Bytes;
 use super::preservation::{Loss, WINDOW};
 use super::{Change, Entry, Registry, Update};
 
-/// Most leases of deleted keys that are asked about at once, and most of new keys.
+/// Most leases that one update asks about. It applies to deleted keys and to new keys separately.
 const ASKED_MAX: usize = 64;
-/// Most leases of other keys that are asked about in one check, and most keys that it looks at.
+/// Most leases of existing keys that one periodic check asks about.
 const CHECKED_MAX: usize = 16;
+/// Most keys that one periodic check looks at.
 const SCANNED_MAX: usize = 1000;
 /// A lease is asked about again when so little of its known time is left.
 const CHECK_AHEAD: Duration = Duration::from_secs(2);
@@ -43,22 +47,24 @@ impl Lease {
     }
 }
 
-/// How the reader learned of deletions.
+/// How soon the reader learned of deletions. The sooner, the more a lease tells about their cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sight {
+pub(crate) enum Detection {
     /// As they happened.
-    Seen,
-    /// After it had been cut off. The instances may have been cut off with it, and be returning.
+    Prompt,
+    /// After the reader was cut off. The instances may have been cut off too, and may soon return.
     Late,
-    /// After a restart of the reader, or a restore of the cluster.
-    Unseen,
+    /// After a restart of the reader, or a restore of the cluster. Such keys are never preserved.
+    AfterRestart,
 }
 
 impl Registry {
     /// The keys that an update deletes and that could be preserved.
     fn losses<'a>(&'a self, update: &'a Update) -> impl Iterator<Item = &'a Entry> {
         let loss = |change: &Change| match change {
-            Change::Delete(key) if update.sight != Sight::Unseen => self.keys.get(key),
+            Change::Delete(key) if update.detection != Detection::AfterRestart => {
+                self.keys.get(key)
+            }
             _ => None,
         };
         update.changes.iter().filter_map(loss).filter(|entry| entry.is_preservable())
@@ -79,8 +85,8 @@ impl Registry {
         lost.take(ASKED_MAX).chain(new.take(ASKED_MAX)).collect()
     }
 
-    /// The state that most of the deleted keys' leases have. It stands for those not asked about.
-    pub(super) fn usual_lease(&self, update: &Update, leases: &BTreeMap<i64, Lease>) -> Lease {
+    /// The median state of the deleted keys' leases. It is assumed for those not asked about.
+    pub(super) fn median_lease(&self, update: &Update, leases: &BTreeMap<i64, Lease>) -> Lease {
         let mut all: Vec<_> = self.losses(update).filter_map(|it| leases.get(&it.lease)).collect();
         all.sort();
         all.get(all.len() / 2).map_or(Lease::Unknown, |lease| **lease)
@@ -92,16 +98,16 @@ impl Registry {
         now: Duration,
         entry: &Entry,
         lease: Lease,
-        sight: Sight,
+        detection: Detection,
     ) -> Option<Loss> {
         let duration = self.preservation.policy.duration;
-        let duration = match (lease, sight) {
+        let duration = match (lease, detection) {
             _ if !entry.is_preservable() || now < entry.alive_until => return None,
-            (Lease::Alive(_), _) | (_, Sight::Unseen) => return None,
-            (_, Sight::Late) => duration.min(WINDOW),
-            (_, Sight::Seen) => duration,
+            (Lease::Alive(_), _) | (_, Detection::AfterRestart) => return None,
+            (_, Detection::Late) => duration.min(WINDOW),
+            (_, Detection::Prompt) => duration,
         };
-        let is_certain = (lease, sight) == (Lease::Ended, Sight::Seen);
+        let is_certain = (lease, detection) == (Lease::Ended, Detection::Prompt);
         let loss = Loss { since: now, until: now.saturating_add(duration), is_certain };
         (!duration.is_zero()).then_some(loss)
     }

@@ -32,14 +32,14 @@ pub(crate) use catalog::Maintenance;
 use catalog::{Catalog, Slot};
 pub(crate) use datacenters::{choose, list_all, list_served};
 pub(crate) use formats::{Source, plain};
-pub(crate) use instance::{Instance, Listed, by_service};
-pub(crate) use leases::{Lease, Sight};
+pub(crate) use instance::{Instance, ListedInstance, by_service};
+pub(crate) use leases::{Detection, Lease};
 pub(crate) use name::{Address, Host, Name, shortened};
 pub(crate) use preservation::Policy;
 use preservation::Preservation;
 #[cfg(test)]
 pub(crate) use preservation::WINDOW;
-pub(crate) use saved::Saved;
+pub(crate) use saved::SavedRegistry;
 
 /// A change of a key.
 #[derive(Clone, Debug)]
@@ -53,7 +53,7 @@ pub(crate) enum Change {
 pub(crate) struct Update {
     pub(crate) revision: i64,
     pub(crate) changes: Vec<Change>,
-    pub(crate) sight: Sight,
+    pub(crate) detection: Detection,
 }
 
 /// Something that the log should say.
@@ -204,7 +204,7 @@ impl Registry {
 
     /// Applies an update, with the answers about `leases_to_ask`.
     pub(crate) fn apply(&mut self, now: Duration, update: Update, leases: &BTreeMap<i64, Lease>) {
-        let usual = self.usual_lease(&update, leases);
+        let usual = self.median_lease(&update, leases);
         self.version += u64::from(!update.changes.is_empty() || self.revision == 0);
         self.revision = update.revision;
         let mut has_maintenance = false;
@@ -220,7 +220,7 @@ impl Registry {
                 Change::Delete(key) => {
                     if let Some(entry) = self.take(&key) {
                         let lease = leases.get(&entry.lease).copied().unwrap_or(usual);
-                        let loss = self.loss(now, &entry, lease, update.sight);
+                        let loss = self.loss(now, &entry, lease, update.detection);
                         self.preservation.handle_departure(
                             key.clone(),
                             entry,

@@ -48,7 +48,8 @@ pub(super) struct Loss {
     pub(super) since: Duration,
     /// The time after which it is not preserved.
     pub(super) until: Duration,
-    /// Whether its lease was seen to expire. Otherwise it only stands in for an empty answer.
+    /// Whether its lease was seen to expire. If not, the instance is preserved only while its
+    /// service has no live one.
     pub(super) is_certain: bool,
 }
 
@@ -72,10 +73,14 @@ impl Verdict {
         let live = slots.take(COUNTED_MAX).filter(|it| it.loss.is_none() && !it.is_in_maintenance);
         let (live, newest) = live.fold((0, None), |(n, at), it| (n + 1, at.max(Some(it.arrived))));
         let supposed = Self { newest, new_for: policy.duration, has_lost_most: true };
-        let lost = missing.take(COUNTED_MAX).filter(|it| supposed.keeps(it.0, it.1)).count();
+        // Only instances that would be preserved count as lost. Otherwise those that a deployment
+        // has replaced would make a healthy service look cut off.
+        let missing = missing.take(COUNTED_MAX);
+        let lost = missing.filter(|&(arrived, loss)| supposed.keeps(arrived, loss)).count();
         Self { has_lost_most: lost * 100 > usize::from(policy.percent) * (lost + live), ..supposed }
     }
 
+    /// Whether a missing instance is preserved. It always is if no instance is in service.
     pub(super) fn keeps(&self, arrived: Duration, loss: Loss) -> bool {
         self.newest.is_none()
             || (self.has_lost_most && loss.is_certain && !self.is_replaced(arrived, loss))
@@ -90,7 +95,7 @@ impl Verdict {
 
 /// A key that has vanished.
 #[derive(Debug)]
-struct Missing {
+struct MissingKey {
     entry: Entry,
     loss: Loss,
     is_in_catalog: bool,
@@ -99,7 +104,7 @@ struct Missing {
 /// The missing keys of one service.
 #[derive(Debug, Default)]
 struct Service {
-    missing: BTreeMap<Bytes, Missing>,
+    missing: BTreeMap<Bytes, MissingKey>,
     /// Whether the last review preserved any.
     is_preserved: bool,
 }
@@ -142,7 +147,10 @@ impl Preservation {
         if self.services.is_empty() {
             return None;
         }
-        let below = self.services.range(name.first_child()..).take_while(|it| it.0.is_within(name));
+        let below = self
+            .services
+            .range(name.first_child()..)
+            .take_while(|(child, _)| child.is_within(name));
         below.take(COUNTED_MAX).find(|(_, service)| service.is_preserved)?;
         let slots = catalog.within(name).take(COUNTED_MAX).filter(|it| !it.is_in_maintenance);
         let lost = slots.clone().filter_map(|slot| Some((slot.arrived, slot.loss?)));
@@ -163,7 +171,7 @@ impl Preservation {
         if let Some(loss) = loss.filter(|_| !is_taken) {
             self.addresses.insert((address, service.clone(), key.clone()));
             self.keys.insert(key.clone(), service.clone());
-            let missing = Missing { entry, loss, is_in_catalog: false };
+            let missing = MissingKey { entry, loss, is_in_catalog: false };
             self.services.entry(service.clone()).or_default().missing.insert(key, missing);
         } else {
             self.settle(&service, catalog);
@@ -200,9 +208,11 @@ impl Preservation {
         let returned = self.keys.get(key).cloned().and_then(|it| self.forget(&it, key, catalog));
         let (address, service) = entry.place()?;
         let first = (address.clone(), Name::default(), Bytes::new());
-        let same = self.addresses.range(first..).take_while(|it| it.0 == address);
-        let (own, others): (Vec<_>, Vec<_>) =
-            same.filter(|it| it.0.is_some()).cloned().partition(|it| it.1 == service);
+        let same = self.addresses.range(first..).take_while(|(other, ..)| *other == address);
+        let (own, others): (Vec<_>, Vec<_>) = same
+            .filter(|(address, ..)| address.is_some())
+            .cloned()
+            .partition(|(_, name, _)| *name == service);
         let own = own.iter().filter_map(|(.., key)| self.forget(&service, key, catalog));
         let arrived = own.chain(returned).min();
         // One server may have several names, which return one after the other.
@@ -218,7 +228,7 @@ impl Preservation {
 
     /// Returns the arrival of the key, if it was missing.
     fn forget(&mut self, service: &Name, key: &Bytes, catalog: &mut Catalog) -> Option<Duration> {
-        let Missing { entry, .. } = self.services.get_mut(service)?.missing.remove(key)?;
+        let MissingKey { entry, .. } = self.services.get_mut(service)?.missing.remove(key)?;
         self.addresses.remove(&(entry.place()?.0, service.clone(), key.clone()));
         self.keys.remove(key);
         self.changed.insert(service.clone());
@@ -255,7 +265,7 @@ impl Preservation {
         notices: &mut Vec<Notice>,
     ) -> bool {
         let Some(service) = self.services.get_mut(name) else { return false };
-        let counts = |it: &Missing, catalog: &Catalog| {
+        let counts = |it: &MissingKey, catalog: &Catalog| {
             now < it.loss.until && !catalog.maintenance().has(&it.entry.instances[0])
         };
         let counted = service.missing.values().filter(|it| counts(it, catalog));

@@ -6,11 +6,11 @@ use std::time::Duration;
 use quorate_proto::mvccpb::KeyValue;
 
 use super::preservation::Loss;
-use super::{Change, Maintenance, Registry, Sight, Update};
+use super::{Change, Detection, Maintenance, Registry, Update};
 
 /// The keys of services and of maintenance. Others are left out: they may be secrets.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Saved {
+pub(crate) struct SavedRegistry {
     #[prost(int64, tag = "1")]
     revision: i64,
     #[prost(message, repeated, tag = "2")]
@@ -38,7 +38,7 @@ struct SavedLoss {
 }
 
 impl Registry {
-    pub(crate) fn save(&self) -> Saved {
+    pub(crate) fn save(&self) -> SavedRegistry {
         let is_saved = |key: &[u8]| {
             self.source(key).is_some() || key.starts_with(Maintenance::PREFIX.as_bytes())
         };
@@ -49,20 +49,20 @@ impl Registry {
             until: loss.until.as_secs(),
             is_certain: loss.is_certain,
         });
-        Saved {
+        SavedRegistry {
             revision: self.revision,
             keys: keys.map(|(key, entry)| entry.key_value(key)).collect(),
             missing: missing.collect(),
-            ..Saved::default()
+            ..SavedRegistry::default()
         }
     }
 
     /// Fills an empty registry with what an earlier one saved.
-    pub(crate) fn load(&mut self, now: Duration, saved: Saved) {
-        let Saved { revision, keys, preserved, preserved_until: until, missing } = saved;
+    pub(crate) fn load(&mut self, now: Duration, saved: SavedRegistry) {
+        let SavedRegistry { revision, keys, preserved, preserved_until: until, missing } = saved;
         let changes = keys.into_iter().map(Change::Put).collect();
         // At the time zero, because none of these keys is new.
-        let update = Update { revision, changes, sight: Sight::Unseen };
+        let update = Update { revision, changes, detection: Detection::AfterRestart };
         self.apply(Duration::ZERO, update, &BTreeMap::new());
         let older = |kv| SavedLoss { kv, since: now.as_secs(), until, is_certain: true };
         let latest = now.saturating_add(self.preservation.policy.duration);

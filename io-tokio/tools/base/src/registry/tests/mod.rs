@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::register::registration::Registration;
-use super::state::{Change, Lease, Name, Policy, Registry, Sight, Update, WINDOW, list_served};
+use super::state::{Change, Detection, Lease, Name, Policy, Registry, Update, WINDOW, list_served};
 
 const SEEDS: u64 = 100;
 const STEP: Duration = Duration::from_millis(100);
@@ -46,7 +46,7 @@ struct World {
     watched: Option<Vec<Change>>,
     is_reader_cut: bool,
     /// The meaning of the deletions in its next list.
-    sight: Sight,
+    detection: Detection,
 }
 
 /// The value of a key, whose last part is the number of its host.
@@ -72,7 +72,7 @@ impl World {
             registry: registry(),
             watched: None,
             is_reader_cut: false,
-            sight: Sight::Unseen,
+            detection: Detection::AfterRestart,
         };
         let count = world.rng.random_range(3..30);
         let services = world.rng.random_range(1..=count);
@@ -130,7 +130,7 @@ impl World {
     fn step_reader(&mut self) {
         if self.is_reader_cut {
             self.watched = None;
-            self.sight = Sight::Late;
+            self.detection = Detection::Late;
             return self.registry.handle_time(self.now);
         }
         // A watch may deliver each revision alone.
@@ -141,11 +141,11 @@ impl World {
         for changes in batches {
             let left = |id| self.store.leases.get(&id).map(|end| (*end - self.now).as_secs());
             let state = |id| (id, Lease::new(self.now, left(id).map_or(-1, u64::cast_signed)));
-            let update = Update { revision: 1, changes, sight: self.sight };
+            let update = Update { revision: 1, changes, detection: self.detection };
             let leases = self.registry.leases_to_ask(&update).into_iter().map(state).collect();
             self.registry.apply(self.now, update, &leases);
         }
-        self.sight = Sight::Seen;
+        self.detection = Detection::Prompt;
         self.registry.handle_time(self.now);
         assert!(self.answered().is_superset(&self.stored()), "a key is missing in the answers");
     }
@@ -154,7 +154,7 @@ impl World {
         let saved = std::mem::replace(&mut self.registry, registry()).save();
         self.registry.load(self.now, saved);
         self.watched = None;
-        self.sight = Sight::Unseen;
+        self.detection = Detection::AfterRestart;
     }
 
     fn answered(&self) -> BTreeSet<Bytes> {
@@ -194,7 +194,7 @@ impl World {
             17 => {
                 self.store = backup.clone();
                 self.watched = None;
-                self.sight = Sight::Late;
+                self.detection = Detection::Late;
                 self.store.leases.values_mut().for_each(|end| *end = self.now + TTL);
             }
             _ => {}

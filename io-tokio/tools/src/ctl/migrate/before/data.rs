@@ -10,8 +10,8 @@ use quorate_io_tokio::units::show_bytes;
 
 use super::Row;
 use crate::command_line::Failure;
-use crate::ctl::migrate::process::Local;
-use crate::ctl::migrate::survey::{Seen, Survey};
+use crate::ctl::migrate::process::LocalProcess;
+use crate::ctl::migrate::survey::{Survey, SurveyedMember};
 use crate::member_rows::{self, Members};
 use crate::utl::adopt::{KEPT, check_supported};
 
@@ -21,7 +21,7 @@ const LOG_BYTES: u64 = 64 << 20;
 const READS_MAX: usize = 3;
 
 /// The data directory that etcd's settings name, as a whole path.
-fn named_dir(local: &Local, flags: &Flags) -> PathBuf {
+fn named_dir(local: &LocalProcess, flags: &Flags) -> PathBuf {
     match flags.data_dir.as_str() {
         "" => local.working_dir.join(Called::Etcd.data_dir(&flags.name)),
         given => local.working_dir.join(given),
@@ -29,7 +29,9 @@ fn named_dir(local: &Local, flags: &Flags) -> PathBuf {
 }
 
 /// The arguments of `utl adopt` for the directories that etcd's settings name.
-pub(in crate::ctl::migrate) fn directories_to_adopt(local: &Local) -> Option<(PathBuf, PathBuf)> {
+pub(in crate::ctl::migrate) fn directories_to_adopt(
+    local: &LocalProcess,
+) -> Option<(PathBuf, PathBuf)> {
     let flags = local.review().ok()?.flags;
     let wal_dir = Some(&flags.wal_dir).filter(|dir| !dir.is_empty());
     let wal_dir = wal_dir.map(|dir| local.working_dir.join(dir));
@@ -37,7 +39,7 @@ pub(in crate::ctl::migrate) fn directories_to_adopt(local: &Local) -> Option<(Pa
     Some((outside(named_dir(local, &flags)), wal_dir.map(outside).unwrap_or_default()))
 }
 
-pub(super) fn directories(local: &Local, flags: &Flags) -> Vec<Row> {
+pub(super) fn directories(local: &LocalProcess, flags: &Flags) -> Vec<Row> {
     let row = |finding: String| Row::same("directory", finding);
     let (named, Some(database)) = (named_dir(local, flags), &local.database) else {
         return vec![row("etcd has no database open".to_owned()).first("run this command again")];
@@ -84,7 +86,7 @@ pub(super) fn directories(local: &Local, flags: &Flags) -> Vec<Row> {
 }
 
 /// Compares the rows in etcd's database with the members that it lists.
-pub(super) fn members(survey: &Survey, local: &Local) -> Vec<Row> {
+pub(super) fn members(survey: &Survey, local: &LocalProcess) -> Vec<Row> {
     let Some(database) = &local.database else { return Vec::new() };
     let read = || -> Result<Members, Failure> {
         let file = BoltFile::open_in_use(&local.locate(database))?;
@@ -98,7 +100,7 @@ pub(super) fn members(survey: &Survey, local: &Local) -> Vec<Row> {
             return vec![row.first("solve that, or replace this member by a new one")];
         }
     };
-    let record = |member: &Seen| MemberRecord {
+    let record = |member: &SurveyedMember| MemberRecord {
         id: member.id,
         name: member.name.clone(),
         peer_urls: member.peer_urls.clone(),
@@ -114,7 +116,7 @@ pub(super) fn members(survey: &Survey, local: &Local) -> Vec<Row> {
     differences.into_iter().map(row).collect()
 }
 
-pub(super) fn space(member: &Seen, local: &Local) -> Row {
+pub(super) fn space(member: &SurveyedMember, local: &LocalProcess) -> Row {
     let database = local.database.as_ref().map(|path| local.locate(path));
     let Some(disk) = database.and_then(|path| rustix::fs::statvfs(&path).ok()) else {
         return Row::same("space", "not measured").then("see that a copy of the data fits");

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 pub(super) use self::data::directories_to_adopt;
 use super::Program;
-use super::survey::{Seen, Survey, page};
+use super::survey::{Survey, SurveyedMember, page};
 use crate::client::Client;
 use crate::ctl::QUORATE_CTL;
 use crate::usage::text;
@@ -76,7 +76,7 @@ impl Table {
     }
 }
 
-async fn on_its_machine(survey: &Survey, member: &Seen) -> Vec<Row> {
+async fn on_its_machine(survey: &Survey, member: &SurveyedMember) -> Vec<Row> {
     let Some(local) = &member.local else {
         let row = Row::same("settings", "not examined: its process is not visible here");
         let advice =
@@ -102,7 +102,7 @@ async fn on_its_machine(survey: &Survey, member: &Seen) -> Vec<Row> {
     rows
 }
 
-fn release(member: &Seen, is_all_at_once: bool) -> Option<Row> {
+fn release(member: &SurveyedMember, is_all_at_once: bool) -> Option<Row> {
     let version = &member.status.as_ref()?.version;
     check_etcd_version(version).err()?;
     let row = Row::same("release", format!("etcd {version} cannot share a cluster with Quorate"));
@@ -113,7 +113,7 @@ fn release(member: &Seen, is_all_at_once: bool) -> Option<Row> {
     })
 }
 
-async fn old_keys(client: &Client, member: &Seen) -> Option<Row> {
+async fn old_keys(client: &Client, member: &SurveyedMember) -> Option<Row> {
     if !member.is_etcd_before(6) {
         return None;
     }

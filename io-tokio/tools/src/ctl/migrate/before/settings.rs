@@ -14,15 +14,15 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::Row;
-use crate::ctl::migrate::process::{self, Local};
-use crate::ctl::migrate::survey::{ANSWER_MAX, Seen, Survey};
+use crate::ctl::migrate::process::{self, LocalProcess};
+use crate::ctl::migrate::survey::{ANSWER_MAX, Survey, SurveyedMember};
 
 pub(super) fn refusal(why: &str) -> Row {
     let row = Row::same("flags", format!("Quorate would refuse its settings: {why}"));
     row.first("correct that, and restart etcd")
 }
 
-pub(super) fn listeners(local: &Local, settings: &Settings) -> Row {
+pub(super) fn listeners(local: &LocalProcess, settings: &Settings) -> Row {
     let Settings { listen_client, listen_client_http, listen_peer, listen_metrics, .. } = settings;
     let urls =
         [listen_client, listen_client_http, listen_peer, listen_metrics].into_iter().flatten();
@@ -37,7 +37,7 @@ pub(super) fn listeners(local: &Local, settings: &Settings) -> Row {
 }
 
 /// Compares the URLs in the flags with those that the cluster has.
-pub(super) fn advertised(member: &Seen, settings: &Settings) -> Vec<Row> {
+pub(super) fn advertised(member: &SurveyedMember, settings: &Settings) -> Vec<Row> {
     let compare = |flag: &str, listed: &[String], planned: &[Url]| {
         let parsed: BTreeSet<Url> = listed.iter().flat_map(|url| Url::parse(url)).collect();
         if parsed == planned.iter().cloned().collect() {
@@ -97,7 +97,7 @@ async fn takes_connections(url: &Url) -> bool {
     matches!(timeout(ANSWER_MAX, connect).await, Ok(Ok(_)))
 }
 
-pub(super) fn flags(member: &Seen, review: &Review) -> Vec<Row> {
+pub(super) fn flags(member: &SurveyedMember, review: &Review) -> Vec<Row> {
     let row = |finding: String| Row::same("flags", finding);
     let mut rows = Vec::new();
     for flag in &review.refused {

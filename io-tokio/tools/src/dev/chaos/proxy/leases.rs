@@ -16,7 +16,7 @@ use tonic::Status;
 use super::super::schedule::{Fault, Kind};
 use super::super::show;
 use super::super::store::{Messages, Store};
-use super::super::supervisor::Order;
+use super::super::supervisor::ProcessAction;
 use super::watches::end_at_error;
 use super::{Proxy, broken_stream};
 use crate::client::Rpc as _;
@@ -75,7 +75,8 @@ pub(super) async fn pass(
     Ok(end_at_error(responses.chain(error.filter_map(future::ready)).boxed()))
 }
 
-/// Ends a lease. That goes on if the caller gives up, so that no command stays paused.
+/// Ends a lease. The work runs in a task of its own, because the caller may be cancelled, and the
+/// command would then stay paused.
 pub(super) async fn end(proxy: &Arc<Proxy>, store: &Store, lease: i64, fault: Fault) {
     let (done, is_done) = oneshot::channel::<()>();
     let own = proxy.clone();
@@ -109,9 +110,9 @@ async fn pause_until_expired(proxy: &Proxy, store: &Store, lease: i64) -> Result
         ));
     }
     let began = Instant::now();
-    proxy.orders.send(Order::Pause);
+    proxy.supervisor_pipe.send(ProcessAction::Pause);
     let expired = wait_until_expired(store, lease, began + ttl + EXPIRY_MARGIN).await;
-    proxy.orders.send(Order::Continue);
+    proxy.supervisor_pipe.send(ProcessAction::Continue);
     *paused += began.elapsed();
     expired
 }

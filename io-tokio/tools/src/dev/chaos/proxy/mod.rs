@@ -27,10 +27,10 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::record::{Observed, Record};
+use super::record::{Observations, Record};
 use super::schedule::Fault;
 use super::store::Store;
-use super::supervisor::Orders;
+use super::supervisor::SupervisorPipe;
 pub(super) use leases::LeaseEnd;
 
 /// Time for which `cut` lets all connections fail.
@@ -44,7 +44,7 @@ pub(super) struct Proxy {
     pub(super) url: String,
     store: Store,
     lease_end: LeaseEnd,
-    orders: Orders,
+    supervisor_pipe: SupervisorPipe,
     began: Instant,
     record: Mutex<Record>,
     /// The work that outlives the call that has begun it.
@@ -61,14 +61,14 @@ impl Proxy {
         store: Store,
         faults: &[Fault],
         lease_end: LeaseEnd,
-        orders: Orders,
+        supervisor_pipe: SupervisorPipe,
     ) -> io::Result<Arc<Self>> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let proxy = Arc::new(Self {
             url: format!("http://{}", listener.local_addr()?),
             store,
             lease_end,
-            orders,
+            supervisor_pipe,
             began: Instant::now(),
             record: Mutex::new(Record::new(faults)),
             tasks: Mutex::default(),
@@ -92,7 +92,7 @@ impl Proxy {
     }
 
     /// Ends all work and connections.
-    pub(super) async fn finish(&self) -> Observed {
+    pub(super) async fn finish(&self) -> Observations {
         let observed = self.record().finish(self.now());
         let mut tasks = std::mem::take(&mut *lock(&self.tasks));
         tasks.shutdown().await;

@@ -15,14 +15,14 @@ use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, TxnRequest, WatchCreateRequest, WatchResponse,
 };
 
-use super::plan::Passages;
+use super::plan::Occurrences;
 use super::schedule::{Fault, Kind, Step, pattern, printable};
 use crate::client::Rpc as _;
 pub(super) use effects::CALLS_WITH_KEYS;
 use effects::Effects;
 use injector::{Injector, PLACES_MAX};
 use timeline::Timeline;
-use watches::{Subject, Watches};
+use watches::{WatchTarget, Watches};
 
 /// Time in which a client may not have reacted yet. Only what is older leads to a warning.
 const REACTION_TIME: Duration = Duration::from_secs(1);
@@ -51,8 +51,8 @@ pub(super) type Warnings = BTreeMap<(Suspicion, String), String>;
 
 /// The observations of a whole run.
 #[derive(Debug, Default)]
-pub(super) struct Observed {
-    pub(super) passages: Passages,
+pub(super) struct Observations {
+    pub(super) occurrences: Occurrences,
     /// The faults that have happened, in their order.
     pub(super) faults: Vec<Fault>,
     /// The faults that were due, but could not be made.
@@ -90,7 +90,7 @@ pub(super) struct Record {
     ended_leases: Vec<i64>,
     /// The request and the key of each transaction whose answer was lost.
     unanswered: Vec<(Bytes, Vec<u8>)>,
-    observed: Observed,
+    observed: Observations,
 }
 
 impl Record {
@@ -102,7 +102,7 @@ impl Record {
             leases: BTreeMap::new(),
             ended_leases: Vec::new(),
             unanswered: Vec::new(),
-            observed: Observed::default(),
+            observed: Observations::default(),
         }
     }
 
@@ -201,7 +201,7 @@ impl Record {
             revision => format!("from revision {revision}"),
         };
         self.timeline.add(now, &format!("watch {} {from}", printable(&create.key)));
-        let is_new = self.watches.on_create(stream, Subject::of(create));
+        let is_new = self.watches.on_create(stream, WatchTarget::of(create));
         (is_new, self.pass(Step::Start, &pattern(&create.key), now).is_some())
     }
 
@@ -242,7 +242,7 @@ impl Record {
         response: &WatchResponse,
         now: Duration,
     ) {
-        let subject = Subject::of(create);
+        let subject = WatchTarget::of(create);
         for kv in response.events.iter().filter_map(|event| event.kv.as_ref()) {
             self.watches.on_change(&subject, &kv.key, kv.mod_revision, now);
         }
@@ -270,7 +270,7 @@ impl Record {
     }
 
     /// The command has ended.
-    pub(super) fn finish(&mut self, now: Duration) -> Observed {
+    pub(super) fn finish(&mut self, now: Duration) -> Observations {
         let mut observed = std::mem::take(&mut self.observed);
         for (range, key, revision) in self.watches.find_missed(now) {
             let key = printable(key);
@@ -289,10 +289,10 @@ impl Record {
             let text = "there were too many keys or watches to look for missed changes";
             observed.obstacles.push(text.to_owned());
         }
-        if self.injector.passages.len() == PLACES_MAX {
+        if self.injector.occurrences.len() == PLACES_MAX {
             observed.obstacles.push(format!("only the first {PLACES_MAX} places can get faults"));
         }
-        observed.passages = self.injector.passages.clone();
+        observed.occurrences = self.injector.occurrences.clone();
         observed.timeline = self.timeline.finish();
         observed
     }

@@ -73,7 +73,7 @@ fn events_are_counted_by_revision_and_a_repeated_fault_hits_the_next_delivery() 
     watch(&mut record, 3);
     assert_eq!(deliver(&mut record, 3, &[8, 9]), None);
     let observed = record.finish(END);
-    assert_eq!(observed.passages.into_values().collect::<Vec<_>>(), [4, 3]);
+    assert_eq!(observed.occurrences.into_values().collect::<Vec<_>>(), [4, 3]);
     assert_eq!((observed.faults.len(), observed.warnings.len()), (2, 0));
 }
 

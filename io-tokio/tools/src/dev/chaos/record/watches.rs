@@ -17,12 +17,12 @@ const RANGES_MAX: usize = 100;
 
 /// A range, and the kinds of events that a watch of it leaves out.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Subject {
+pub(super) struct WatchTarget {
     pub(super) range: Range,
     filters: Vec<i32>,
 }
 
-impl Subject {
+impl WatchTarget {
     pub(super) fn of(create: &WatchCreateRequest) -> Self {
         let range = Range { key: create.key.to_vec(), end: create.range_end.to_vec() };
         Self { range, filters: create.filters.clone() }
@@ -32,12 +32,12 @@ impl Subject {
 #[derive(Default)]
 struct Stream {
     /// The watches that the store has not confirmed yet. It does so in their order.
-    asked: VecDeque<Subject>,
-    running: BTreeMap<i64, Subject>,
+    unconfirmed: VecDeque<WatchTarget>,
+    running: BTreeMap<i64, WatchTarget>,
 }
 
 #[derive(Default)]
-struct Followed {
+struct WatchedRange {
     /// The revision and the time of each key's last change.
     changes: BTreeMap<Vec<u8>, (i64, Duration)>,
     /// When the client has ended a watch of it by itself, unless it has begun another since.
@@ -47,7 +47,7 @@ struct Followed {
 #[derive(Default)]
 pub(super) struct Watches {
     streams: BTreeMap<u64, Stream>,
-    followed: BTreeMap<Subject, Followed>,
+    followed: BTreeMap<WatchTarget, WatchedRange>,
     /// The newest revision at which the client has seen each key, and each range.
     seen_keys: BTreeMap<Vec<u8>, i64>,
     seen_ranges: BTreeMap<Range, i64>,
@@ -57,9 +57,9 @@ pub(super) struct Watches {
 
 impl Watches {
     /// Returns whether the proxy has to begin a watch of its own.
-    pub(super) fn on_create(&mut self, stream: u64, subject: Subject) -> bool {
-        self.streams.entry(stream).or_default().asked.push_back(subject.clone());
-        if let Some(followed) = self.followed.get_mut(&subject) {
+    pub(super) fn on_create(&mut self, stream: u64, target: WatchTarget) -> bool {
+        self.streams.entry(stream).or_default().unconfirmed.push_back(target.clone());
+        if let Some(followed) = self.followed.get_mut(&target) {
             followed.left_at = None;
             return false;
         }
@@ -67,15 +67,19 @@ impl Watches {
             self.has_overflowed = true;
             return false;
         }
-        self.followed.insert(subject, Followed::default());
+        self.followed.insert(target, WatchedRange::default());
         true
     }
 
-    /// Returns the subject of the watch that this response is for.
-    pub(super) fn on_response(&mut self, stream: u64, response: &WatchResponse) -> Option<Subject> {
+    /// Returns the target of the watch that this response is for.
+    pub(super) fn on_response(
+        &mut self,
+        stream: u64,
+        response: &WatchResponse,
+    ) -> Option<WatchTarget> {
         let stream = self.streams.get_mut(&stream)?;
         if response.created {
-            stream.running.insert(response.watch_id, stream.asked.pop_front()?);
+            stream.running.insert(response.watch_id, stream.unconfirmed.pop_front()?);
         }
         if response.canceled {
             return stream.running.remove(&response.watch_id);
@@ -84,13 +88,13 @@ impl Watches {
     }
 
     pub(super) fn on_cancel(&mut self, stream: u64, watch: i64, now: Duration) {
-        let subject = self.streams.get_mut(&stream).and_then(|it| it.running.remove(&watch));
-        self.leave(subject.into_iter(), now);
+        let target = self.streams.get_mut(&stream).and_then(|it| it.running.remove(&watch));
+        self.leave(target.into_iter(), now);
     }
 
     pub(super) fn on_stream_closed(&mut self, stream: u64, now: Duration) {
-        let Some(Stream { asked, running }) = self.streams.remove(&stream) else { return };
-        self.leave(running.into_values().chain(asked), now);
+        let Some(Stream { unconfirmed, running }) = self.streams.remove(&stream) else { return };
+        self.leave(running.into_values().chain(unconfirmed), now);
     }
 
     /// A fault has ended this stream. The client still wants its events.
@@ -102,9 +106,9 @@ impl Watches {
         self.streams.clear();
     }
 
-    fn leave(&mut self, subjects: impl Iterator<Item = Subject>, now: Duration) {
-        for subject in subjects {
-            if let Some(followed) = self.followed.get_mut(&subject) {
+    fn leave(&mut self, targets: impl Iterator<Item = WatchTarget>, now: Duration) {
+        for target in targets {
+            if let Some(followed) = self.followed.get_mut(&target) {
                 followed.left_at = Some(now);
             }
         }
@@ -113,12 +117,12 @@ impl Watches {
     /// The proxy's own watch has seen a change.
     pub(super) fn on_change(
         &mut self,
-        subject: &Subject,
+        target: &WatchTarget,
         key: &[u8],
         revision: i64,
         now: Duration,
     ) {
-        let Some(followed) = self.followed.get_mut(subject) else { return };
+        let Some(followed) = self.followed.get_mut(target) else { return };
         self.has_overflowed |= !insert_within(&mut followed.changes, key.to_vec(), (revision, now));
     }
 
@@ -135,12 +139,13 @@ impl Watches {
     /// For each watched range that has one, a key and the revision of its missed change.
     pub(super) fn find_missed(&self, end: Duration) -> Vec<(&Range, &[u8], i64)> {
         let mut missed = Vec::new();
-        for (subject, followed) in self.followed.iter().filter(|_| !self.has_overflowed) {
+        for (target, followed) in self.followed.iter().filter(|_| !self.has_overflowed) {
+            // A change shortly before the end is not missed: the client had no time to see it.
             let until = followed.left_at.unwrap_or(end);
             let mut old =
                 followed.changes.iter().filter(|(_, (_, at))| *at + REACTION_TIME < until);
             let unseen = old.find(|(key, (revision, _))| !self.is_seen(key, *revision));
-            missed.extend(unseen.map(|(key, (revision, _))| (&subject.range, &key[..], *revision)));
+            missed.extend(unseen.map(|(key, (revision, _))| (&target.range, &key[..], *revision)));
         }
         missed
     }

@@ -12,7 +12,7 @@ pub(super) fn add(environment: &mut Environment<'_>) {
         environment.add_filter(name, |value: Value, args: Rest<ValueOrKwargs>| {
             let args = args.into_values();
             let [other, is_for_false] = bind(&args, ["default_value", "boolean"])?;
-            let is_missing = value.is_undefined() || is_for_false.is_true() && !value.is_true();
+            let is_missing = value.is_undefined() || (is_for_false.is_true() && !value.is_true());
             let other = if args.is_empty() { "".into() } else { other };
             Ok(if is_missing { other } else { value })
         });
@@ -96,7 +96,12 @@ fn add_by_name<const N: usize>(
 }
 
 fn by_name<const N: usize>(names: [&'static str; N], args: [Value; N]) -> Value {
-    names.into_iter().zip(args).filter(|it| !it.1.is_undefined()).collect::<Kwargs>().into()
+    names
+        .into_iter()
+        .zip(args)
+        .filter(|(_, value)| !value.is_undefined())
+        .collect::<Kwargs>()
+        .into()
 }
 
 /// This attribute of each item, or the items if none is given.

@@ -124,7 +124,11 @@ impl Mutable {
     }
 
     fn position(&self, key: &Value) -> Option<usize> {
-        if self.is_map { self.items().iter().position(|it| it.0 == *key) } else { key.as_usize() }
+        if self.is_map {
+            self.items().iter().position(|(other, _)| other == key)
+        } else {
+            key.as_usize()
+        }
     }
 
     fn insert(&self, key: Value, value: Value) {
@@ -146,11 +150,12 @@ impl Object for Mutable {
 
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
         let at = self.position(key)?;
-        self.items().get(at).map(|it| it.1.clone())
+        self.items().get(at).map(|(_, value)| value.clone())
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
-        let item = |it: &(Value, Value)| if self.is_map { it.0.clone() } else { it.1.clone() };
+        let item =
+            |(key, value): &(Value, Value)| if self.is_map { key.clone() } else { value.clone() };
         Enumerator::Values(self.items().iter().map(item).collect())
     }
 
@@ -170,7 +175,7 @@ impl Object for Mutable {
                 self.items().extend(more);
             }
             (true, "update", [map]) => {
-                pairs(map)?.into_iter().for_each(|it| self.insert(it.0, it.1))
+                pairs(map)?.into_iter().for_each(|(key, value)| self.insert(key, value))
             }
             (true, "setdefault", [key, default]) => {
                 let value = self.get_value(key).unwrap_or_else(|| default.clone());

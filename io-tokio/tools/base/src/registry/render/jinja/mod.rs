@@ -93,7 +93,9 @@ fn visit(
         return Err(invalid("the value is nested too deeply"));
     }
     match value.kind() {
-        ValueKind::Map => pairs(value)?.iter().try_for_each(|it| visit(&it.1, depth + 1, check)),
+        ValueKind::Map => {
+            pairs(value)?.iter().try_for_each(|(_, item)| visit(item, depth + 1, check))
+        }
         _ if is_list(value) => value.try_iter()?.try_for_each(|it| visit(&it, depth + 1, check)),
         _ => check(value),
     }

@@ -12,7 +12,7 @@ struct Test {
     /// Leases that are not here live, and have `seconds_left`.
     leases: BTreeMap<i64, Lease>,
     seconds_left: i64,
-    sight: Sight,
+    detection: Detection,
 }
 
 impl Test {
@@ -23,7 +23,7 @@ impl Test {
             now: 1000 * SECOND,
             leases: BTreeMap::new(),
             seconds_left: 0,
-            sight: Sight::Seen,
+            detection: Detection::Prompt,
         }
     }
 
@@ -35,7 +35,7 @@ impl Test {
     }
 
     fn apply(&mut self, changes: Vec<Change>) {
-        let update = Update { revision: 1, changes, sight: self.sight };
+        let update = Update { revision: 1, changes, detection: self.detection };
         let ids = self.registry.leases_to_ask(&update);
         let leases = ids.into_iter().map(|id| (id, self.lease(id))).collect();
         self.registry.apply(self.now, update, &leases);
@@ -74,7 +74,7 @@ impl Test {
     }
 
     fn listed(&self) -> Vec<String> {
-        let show = |it: &Listed| format!("{} {}", it.instance.name, it.address);
+        let show = |it: &ListedInstance| format!("{} {}", it.instance.name, it.address);
         list_served(&[&self.registry], &Name::default()).iter().map(show).collect()
     }
 
@@ -249,7 +249,7 @@ fn primary_of_another_data_centre_is_not_a_fallback() {
     let chosen = |name: &str| choose(&[&local.registry, &remote.registry], &name.parse().unwrap());
     assert_eq!((chosen("primary.db"), chosen("replica.db")), (0, 1));
     let listed = list_served(&[&local.registry, &remote.registry], &"db".parse().unwrap());
-    assert_eq!(listed.iter().map(Listed::service).collect::<Vec<_>>(), ["replica.db"]);
+    assert_eq!(listed.iter().map(ListedInstance::service).collect::<Vec<_>>(), ["replica.db"]);
 }
 
 #[test]

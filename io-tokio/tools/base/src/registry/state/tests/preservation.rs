@@ -54,7 +54,7 @@ fn state_with_one_end_for_all_keys_is_loaded() {
     }
     prost::encoding::uint64::encode(4, &1060, &mut bytes);
     let mut test = Test::new("go-zero:s");
-    test.registry.load(test.now, Saved::decode(&bytes[..]).unwrap());
+    test.registry.load(test.now, SavedRegistry::decode(&bytes[..]).unwrap());
     test.pass(59 * SECOND);
     assert_eq!((test.count(), test.registry.revision), (3, 7));
     test.pass(SECOND);
@@ -174,19 +174,19 @@ fn revoked_leases_are_not_preserved() {
 
 #[test]
 fn loss_that_was_not_seen_to_be_an_expiry_at_most_fills_an_empty_answer() {
-    for (sight, lease, at_first, later) in [
-        (Sight::Unseen, Lease::Ended, 0, 0),
-        (Sight::Late, Lease::Ended, 4, 0),
-        (Sight::Seen, Lease::Unknown, 4, 4),
+    for (detection, lease, at_first, later) in [
+        (Detection::AfterRestart, Lease::Ended, 0, 0),
+        (Detection::Late, Lease::Ended, 4, 0),
+        (Detection::Prompt, Lease::Unknown, 4, 4),
     ] {
-        let mut test = Test { sight, ..Test::with_instances(4) };
+        let mut test = Test { detection, ..Test::with_instances(4) };
         test.leases.extend((1..=4).map(|id| (id, lease)));
         (1..=3).for_each(|lease| test.expire(lease));
-        assert_eq!(test.count(), 1, "{sight:?}");
+        assert_eq!(test.count(), 1, "{detection:?}");
         test.expire(4);
-        assert_eq!(test.count(), at_first, "{sight:?}");
+        assert_eq!(test.count(), at_first, "{detection:?}");
         test.pass(WINDOW);
-        assert_eq!(test.count(), later, "{sight:?}");
+        assert_eq!(test.count(), later, "{detection:?}");
     }
 }
 
