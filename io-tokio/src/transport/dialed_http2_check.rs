@@ -15,8 +15,9 @@ const SETTINGS: u8 = 4;
 /// The position of the type in a frame.
 const KIND_AT: usize = 3;
 
-const NO_HTTP2: &str = "the server does not speak HTTP/2: it may want an https URL or \
-                        --secret-file, or be a proxy that speaks only HTTP/1.1";
+const NO_HTTP2: &str = "the server does not speak HTTP/2: it may be a member of etcd that is \
+                        stopping or starting, want an https URL or --secret-file, or be a proxy \
+                        that speaks only HTTP/1.1";
 
 /// Passes reads and writes through to the connection below.
 pub(crate) struct Http2Detector {

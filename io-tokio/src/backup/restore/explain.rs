@@ -57,7 +57,10 @@ fn choices(archive: &Archive, timelines: &[Timeline]) -> String {
 pub(super) fn no_backup(archive: &Archive) -> Failure {
     let found = archive.inventory.foreign.first().map(|path| format!(", only paths like {path:?}"));
     let advice = match archive.caller() {
-        Caller::Command(_) => "give the URL that the members have in --backup-url",
+        Caller::Command(_) => {
+            "give the URL that the members have in --backup-url. If you are just turning the \
+             backup on, the leader may not have that setting yet"
+        }
         Caller::Server(_) => {
             "set --restore-from to the --backup-url of the lost cluster, or remove it to found an \
              empty cluster"

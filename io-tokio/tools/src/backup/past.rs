@@ -59,9 +59,9 @@ pub(super) fn history(args: &History) -> Result<(), Failure> {
     if let Some(from) = contents.mixed_from() {
         return Err(Failure::new(explain::mixed(from)));
     }
-    if contents.origin().is_some_and(|origin| origin.parent != 0) {
+    if let Some(parent) = contents.origin().map(|origin| origin.parent).filter(|id| *id != 0) {
         let began = explain::origin(contents).unwrap_or_default();
-        eprintln!("timeline {timeline} {began}; --timeline shows the changes before");
+        eprintln!("timeline {timeline} {began}; --timeline {parent:016x} shows the changes before");
     }
     let mut shown = 0;
     for span in &catalog.spans {

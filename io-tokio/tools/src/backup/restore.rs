@@ -94,9 +94,10 @@ pub(super) fn restore(args: &Arguments) -> Result<(), Failure> {
     })?;
     if has_peers && !args.keep_revisions && args.bump_revision == 0 {
         eprintln!(
-            "warning: so that all members agree, restores of several members begin at one revision \
-             for a whole day. If a cluster that was restored from here today has served without \
-             this --backup-url, set a --bump-revision beyond its revisions"
+            "warning: if a cluster was already restored from this backup in the last 24 hours, and \
+             has served without this --backup-url, restore with a --bump-revision beyond its \
+             revisions. This restore could repeat them, because the first revision of several \
+             members changes only once a day"
         );
     }
     print(text.as_bytes())
@@ -113,7 +114,7 @@ fn setting_for_join(archive: &Archive, timeline: Timeline, wanted: Wanted) -> Op
         _ if inventory.choose(wanted) == Ok(timeline) => return None,
         _ => timeline.to_string(),
     };
-    Some(format!("--restore-from also needs --restore-timeline {value}\n"))
+    Some(format!("with --join, --restore-from also needs --restore-timeline {value}\n"))
 }
 
 /// Says what a restore reads.

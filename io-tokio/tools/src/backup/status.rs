@@ -8,7 +8,7 @@
 //!   gap   the cluster could not back up revisions 4212 to 4890
 //!   span  revision 4891 (2026-03-01T09:01:37.004Z) to revision 9000 (2026-03-01T09:03:20.611Z)
 //!   true until 2026-03-01T09:03:22.004Z, 1s ago
-//! the newest change in the backup is 2s old
+//! the newest change in the backup is 2s old; leases, users and members count, too
 //! ```
 
 use clap::Args;
@@ -77,7 +77,9 @@ pub(super) fn status(args: &Arguments) -> Result<(), Failure> {
     let age = now_ms.cast_signed().saturating_sub_unsigned(newest_ms) / 1_000;
     let shown = time::distance(newest_ms, now_ms);
     text += &match age {
-        0.. => format!("the newest change in the backup is {shown} old\n"),
+        0.. => format!(
+            "the newest change in the backup is {shown} old; leases, users and members count, too\n"
+        ),
         _ => format!(
             "the newest change is {shown} ahead of this machine's clock; check the clocks\n"
         ),
