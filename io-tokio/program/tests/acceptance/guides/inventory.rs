@@ -24,6 +24,8 @@ const FOR_DEVELOPERS: [&str; 5] = [
 
 const COMPARISONS: &str = "docs/internals/benchmarks.md";
 
+const BY_HAND: &str = "needs etcd's service and no --join, unlike the cluster of the page's test";
+
 /// Blocks that are not run: page, beginning of the block, reason.
 const NOT_RUN: &[(&str, &str, &str)] = &[
     ("README.md", "$ cargo sim run", "builds for minutes; .ci/readme-sim runs it"),
@@ -41,6 +43,14 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ("docs/chaos.md", "compact at", "a unit test reads each kind of line"),
     ("docs/recover.md", "quorate ctl cluster recover", "join::leaderless:: loses the disks"),
     ("docs/emergency.md", "export ETCDCTL_", "guides::tls_cluster runs the page with such files"),
+    ("docs/restore.md", "export URL=", BY_HAND),
+    ("docs/restore.md", "quorate backup restore $URL --at", BY_HAND),
+    ("docs/restore.md", "restored revision", "the output of the command before it"),
+    ("docs/restore.md", "quorate backup restore $URL --timeline", BY_HAND),
+    ("docs/restore.md", "chown -R etcd:", BY_HAND),
+    ("docs/restore.md", "quorate ctl cluster status", BY_HAND),
+    // The first match counts, so the longer beginning comes first.
+    ("docs/restore.md", "systemctl stop etcd  ", BY_HAND),
     ("docs/restore.md", "systemctl stop etcd", "guides::migration runs it with etcd's service"),
     ("docs/discovery.md", "quorate discover", "needs three clusters; registry:: runs two"),
     ("docs/embedding.md", "let server =", "an excerpt of the crate that .ci/embedding runs"),
