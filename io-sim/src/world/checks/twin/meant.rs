@@ -28,7 +28,7 @@ const EXPECTED: &[&str] = &[
     "replica.unsynced.emitted",
     // IDs of one run must not be those of another.
     "state.pending.suffix",
-    "state.leader_queries.ids",
+    "state.leader_queries.last_id",
     "state.read_queue.contexts",
     "service.answers.id",
     // These facts are compared as `view.facts`.
