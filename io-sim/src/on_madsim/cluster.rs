@@ -29,7 +29,7 @@ use crate::world::disk::Disk;
 use crate::world::member_config::draw_clock;
 
 /// Interval between two checks for a leader.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The size and configuration of a cluster.
 #[derive(Clone, Debug)]
@@ -95,13 +95,13 @@ impl Cluster {
         let peers = Arc::new(peers);
         let cluster_members = ips.enumerate().map(|(number, ip)| {
             let host = new_host(setup, seed, number, &peers, observer);
-            let post = MemberSetup {
+            let member_setup = MemberSetup {
                 host: host.clone(),
                 peers: peers.clone(),
                 observer: observer.clone(),
             };
             let node = handle.create_node().name(format!("m{}", number + 1)).ip(IpAddr::V4(ip));
-            let node = node.init(move || member::run(post.clone())).build();
+            let node = node.init(move || member::run(member_setup.clone())).build();
             ClusterMember { host, node, ip }
         });
         Self { cluster_members: cluster_members.collect(), handle }
@@ -147,7 +147,7 @@ impl Cluster {
             if let Some(leader) = self.leader() {
                 return leader;
             }
-            madsim::time::sleep(LOOK_EVERY).await;
+            madsim::time::sleep(LEADER_POLL_INTERVAL).await;
         }
     }
 

@@ -1,6 +1,10 @@
 //! The host of a member: its disk, clock and identity, which survive a power failure. The member
 //! itself does not.
 //!
+//! A "run" of a member lasts from one start to the next stop. Its two state machines are the
+//! replica (consensus) and the state (everything that entries mean). The observer holds the oracles
+//! that check the simulation.
+//!
 //! ```text
 //!   madsim node --init--> Member --Arc--> Host: log, store, clock
 //!        `--kill--> the member's tasks are dropped; the host loses what was not synced
@@ -42,16 +46,18 @@ pub(super) struct Host {
     pub(super) clock: Clock,
     pub(super) disk: Disk,
     pub(super) planned_crash: Option<PlannedCrash>,
-    /// Duration of each turn of the state machine, and until when this applies.
+    /// A fault that slows applying down: how long each pass of the state over its inputs takes, and
+    /// until when this applies.
     pub(super) lag: (u64, u64),
     /// Inputs for the replica from outside, such as a transfer of leadership.
     pub(super) requests: Vec<ReplicaInput>,
-    /// Time at which a member that stopped by itself is restarted.
+    /// How long a member that has stopped by itself stays down, in nanoseconds.
     pub(super) resting: Option<u64>,
     /// Number of starts so far.
     run: u64,
     is_up: bool,
     pub(super) role: Role,
+    /// The last applied entry, and the digest of the state after it.
     pub(super) applied: (LogIndex, u64),
     pub(super) view: Option<View>,
     observer: ObserverHandle,

@@ -1,4 +1,7 @@
 //! Executes the outputs of the state machines, and completes disk operations.
+//!
+//! A member has two state machines: the replica (consensus) and the state (everything that entries
+//! mean). `observer.tell` reports an event to the oracles.
 
 use quorate_core::View;
 use quorate_core::error::StorageFault;
@@ -43,11 +46,11 @@ impl Member {
                     self.conf_state_index.raise(metadata.index);
                 }
                 let actions = self.host.lock().disk.persist(member, now(), batch);
-                self.act_for_disk(actions)?;
+                self.execute_disk_actions(actions)?;
             }
             ReplicaOutput::Cut { metadata } => {
                 let action = self.host.lock().disk.cut(member, metadata);
-                self.act_for_disk([action])?;
+                self.execute_disk_actions([action])?;
             }
             ReplicaOutput::Misbehaved { from, how } => {
                 self.observer.tell(|| Observation::Misbehaved { member, from, how });
@@ -90,8 +93,8 @@ impl Member {
                 }
             },
             StateOutput::Stream { stream, frame } => {
-                // There are never more frames than credit: if the channel is full, the stream's
-                // task has ended.
+                // The state never sends more frames than the channel has room for, so a failure
+                // means that the stream's task has ended.
                 let frames = self.streams.get(&stream);
                 if frames.is_some_and(|frames| frames.try_send(frame).is_err()) {
                     self.streams.remove(&stream);
@@ -100,7 +103,7 @@ impl Member {
             StateOutput::Publish(view) => self.publish(view),
             StateOutput::Store(batch) => {
                 let action = self.host.lock().disk.write(now(), batch);
-                self.act_for_disk(action)?;
+                self.execute_disk_actions(action)?;
             }
             StateOutput::Send { to, message } => {
                 self.observer.tell_if_any(self.proposals.observe_sent(member, &message));
@@ -155,9 +158,9 @@ impl Member {
     /// Reports snapshots that were not confirmed in time as failed.
     pub(super) fn forget_snapshots(&mut self) {
         let now = now();
-        let late: Vec<_> =
+        let timed_out: Vec<_> =
             self.snapshots.iter().filter(|it| *it.1 <= now).map(|it| *it.0).collect();
-        for to in late {
+        for to in timed_out {
             self.snapshots.remove(&to);
             self.give_replica(ReplicaInput::SnapshotSent { to, delivered: false });
         }
@@ -199,12 +202,15 @@ impl Member {
         let completed: Vec<_> = self.due.extract_if(.., |_, at| *at <= now).collect();
         for (operation, _) in completed {
             let actions = self.host.lock().disk.complete(self.id, now, operation);
-            self.act_for_disk(actions)?;
+            self.execute_disk_actions(actions)?;
         }
         Ok(())
     }
 
-    fn act_for_disk(&mut self, all: impl IntoIterator<Item = DiskAction>) -> Result<(), Ending> {
+    fn execute_disk_actions(
+        &mut self,
+        all: impl IntoIterator<Item = DiskAction>,
+    ) -> Result<(), Ending> {
         for action in all {
             match action {
                 DiskAction::Tell(seen) => self.observer.tell(|| seen),

@@ -1,4 +1,5 @@
-//! Answers reads from a view.
+//! Answers reads from a view: an immutable picture of a member's keys and of its "facts", such as
+//! the leader and the member list.
 
 use quorate_core::View;
 use quorate_core::history::ReadError;

@@ -76,8 +76,11 @@ pub(super) enum Answer {
 pub(super) enum Arrival {
     Packet(Packet),
     Ask(Ask, oneshot::Sender<Answer>),
+    /// A client opens a watch stream: its maximum frame size, the channel for its frames, and the
+    /// channel for the stream's ID.
     Opened(usize, mpsc::Sender<pb::WatchResponse>, oneshot::Sender<StreamId>),
     Request(StreamId, pb::WatchRequest),
+    /// A frame of this stream was sent to the client, so the stream can take another.
     Passed(StreamId),
     Closed(StreamId),
 }
@@ -88,7 +91,7 @@ pub(super) async fn listen(arrivals: &mpsc::Sender<Arrival>) -> std::io::Result<
     let clients = Endpoint::bind(SocketAddr::from(([0, 0, 0, 0], CLIENT_PORT))).await?;
     for _ in 0..LISTENERS {
         spawn(receive_from_peers(peers.clone(), arrivals.clone()));
-        spawn(welcome(clients.clone(), arrivals.clone()));
+        spawn(accept_clients(clients.clone(), arrivals.clone()));
     }
     Ok(peers)
 }
@@ -111,7 +114,7 @@ async fn receive_from_peers(endpoint: Endpoint, arrivals: mpsc::Sender<Arrival>)
     }
 }
 
-async fn welcome(endpoint: Endpoint, arrivals: mpsc::Sender<Arrival>) {
+async fn accept_clients(endpoint: Endpoint, arrivals: mpsc::Sender<Arrival>) {
     while let Ok((sender, receiver, _)) = endpoint.accept1().await {
         spawn(serve(sender, receiver, arrivals.clone()));
     }

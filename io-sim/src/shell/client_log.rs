@@ -1,4 +1,7 @@
 //! Records what clients see: for the observer, and as one line of text per event.
+//!
+//! The observer holds the oracles that check each event. The first violation, whether the observer
+//! or a client finds it, is kept as the "objection", and ends the run.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -59,7 +62,7 @@ impl ClientLog {
     /// Reports an event to the observer.
     pub(super) fn tell(&self, seen: &Observation) {
         let at = now();
-        self.note(at, &line(&format!("{seen:?}")));
+        self.note(at, &shorten(&format!("{seen:?}")));
         let checked = self.0.borrow_mut().observer.observe(at, seen);
         if let Err(violation) = checked {
             self.object(violation);
@@ -72,11 +75,12 @@ impl ClientLog {
         self.0.borrow_mut().objection.get_or_insert(violation);
     }
 
-    /// Records that something did not happen in time.
+    /// Records a liveness violation: `what` says which deadline was missed.
     pub(super) fn miss(&self, what: String) {
         self.object(Violation { verdict: Verdict::Liveness, oracle: "liveness", what });
     }
 
+    /// The first violation of the run, if any.
     pub(super) fn objection(&self) -> Option<Violation> {
         self.0.borrow().objection.clone()
     }
@@ -89,6 +93,7 @@ impl ClientLog {
         std::mem::take(&mut self.0.borrow_mut().lines)
     }
 
+    /// Records the start of a call, and returns the call's ID.
     pub(super) fn begin(&self, client: ClientId, member: MemberId, what: &Operation) -> CallId {
         let call = {
             let mut inner = self.0.borrow_mut();
@@ -99,6 +104,7 @@ impl ClientLog {
         call
     }
 
+    /// Records the outcome of a call.
     pub(super) fn end(&self, client: ClientId, call: CallId, outcome: &Outcome) {
         self.count(match outcome {
             Outcome::Unknown => "calls without an answer",
@@ -133,7 +139,7 @@ impl ClientLog {
 }
 
 /// Shortens a long line, and appends its hash.
-fn line(text: &str) -> String {
+fn shorten(text: &str) -> String {
     match text.char_indices().nth(LINE_CHARS_MAX) {
         Some((end, _)) => format!("{}.. {:016x}", &text[..end], xxh3_64(text.as_bytes())),
         None => text.to_owned(),

@@ -1,7 +1,8 @@
-//! The simulated disk of `world` behind the shell's storage traits: synced data survives a crash.
+//! Implements the production server's storage traits with the simulated log and store of the
+//! `world` module. Synced data survives a crash.
 //!
-//! A write completes when its event loop has a turn, so the loop sets the speed. A crash may lose
-//! what is queued for a loop, or written and not synced.
+//! A write completes as soon as an event loop makes it, so the pauses of that loop determine the
+//! disk's speed. A crash may lose what is queued for a loop, or written and not synced.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -41,7 +42,7 @@ impl Disk {
         inner.store.crash(rng, installed);
     }
 
-    /// Contents of the log, read together with a store at `stored`.
+    /// Reads the log at a start. `stored` describes the last entry that the store contains.
     pub(super) fn load(&self, stored: &SnapshotMetadata) -> Result<LogContents, StorageFault> {
         self.lock().log.load(stored).map_err(StorageFault::new)
     }

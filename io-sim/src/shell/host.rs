@@ -7,7 +7,9 @@
 //!        `---> State, Replica ---> four loops, each a task that pauses between its turns
 //! ```
 //!
-//! The pauses are random; those of a disk's loop are sometimes long, as with real disks.
+//! The four loops run the replica, the state, the log and the store. A turn is one pass of a loop.
+//! The pauses of the log's and the store's loops are random and sometimes long, as with real disks.
+//! A member's `place` is its position in the cluster, from 0, and `boots` counts its starts.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -48,9 +50,9 @@ const LOOP_STOP_MAX: Duration = Duration::from_secs(5);
 /// The signal that stops a server: SIGTERM.
 const TERMINATE: i32 = 15;
 /// Pause of a state machine's loop between two turns, in milliseconds.
-const MACHINE_RESTS_MS: u64 = 2;
+const STATE_MACHINE_PAUSE_MS: u64 = 2;
 /// Pause of a disk's loop between two turns, in milliseconds. Each value is equally likely.
-const DISK_RESTS_MS: [u64; 8] = [2, 2, 2, 2, 3, 3, 5, 12];
+const DISK_PAUSES_MS: [u64; 8] = [2, 2, 2, 2, 3, 3, 5, 12];
 /// One of this many pauses is a stall.
 const STALL_ODDS: u64 = 3_000;
 /// Minimum and maximum duration of a stall, in milliseconds.
@@ -96,7 +98,7 @@ impl Host {
 
     fn settings(&self) -> Result<Settings, String> {
         let own = |port| url(self.plan.is_secure, self.place, port);
-        let mut words = vec![
+        let mut arguments = vec![
             format!("--name=m{}", self.place),
             format!("--listen-client-urls={}", own(CLIENT_PORT)),
             format!("--advertise-client-urls={}", own(CLIENT_PORT)),
@@ -108,9 +110,9 @@ impl Host {
         if self.plan.is_secure {
             let flags = ["cert-file", "key-file", "peer-cert-file", "peer-key-file"];
             // The keyring already exists, so these files are not read.
-            words.extend(flags.map(|flag| format!("--{flag}=unread")));
+            arguments.extend(flags.map(|flag| format!("--{flag}=unread")));
         }
-        let Ok(Outcome::Run { flags, .. }) = cli::parse(&words, []) else {
+        let Ok(Outcome::Run { flags, .. }) = cli::parse(&arguments, []) else {
             return Err("the flags are invalid".to_owned());
         };
         Settings::of(&flags, Called::Etcd).map_err(|error| error.text)
@@ -136,12 +138,12 @@ impl Host {
 }
 
 /// Runs the server until it loses power, is asked to stop, or fails.
-pub(super) async fn serve(ground: Rc<Host>) -> turmoil::Result {
-    ground.disk.lose_power(&mut ground.rng.borrow_mut());
-    let (end, mut ends) = watch::channel(false);
-    ground.end.replace(end);
-    let settings = ground.settings()?;
-    let keyring = ground.plan.is_secure.then(|| Arc::clone(&ground.keyring));
+pub(super) async fn serve(host: Rc<Host>) -> turmoil::Result {
+    host.disk.lose_power(&mut host.rng.borrow_mut());
+    let (end, mut stop_requests) = watch::channel(false);
+    host.end.replace(end);
+    let settings = host.settings()?;
+    let keyring = host.plan.is_secure.then(|| Arc::clone(&host.keyring));
     let bind = async |kind, port| {
         let policy = ConnectionPolicy::new(kind, keyring.is_none(), keyring.clone());
         listen(port).await.map(|bound| bound.with_policy(policy))
@@ -149,15 +151,14 @@ pub(super) async fn serve(ground: Rc<Host>) -> turmoil::Result {
     let client = bind(ConnectionKind::Client, CLIENT_PORT).await?;
     let ports = Ports::of(vec![client], vec![bind(ConnectionKind::Peer, PEER_PORT).await?]);
     let metrics = Arc::new(Metrics::new(settings.quota_backend_bytes));
-    let dialer = Dialer::new(Arc::clone(&ground.keyring)).by(Arc::new(TurmoilSockets));
-    let (member, loops) =
-        open(&ground, &settings, &metrics, &dialer).map_err(|fault| fault.what)?;
+    let dialer = Dialer::new(Arc::clone(&host.keyring)).by(Arc::new(TurmoilSockets));
+    let (member, loops) = open(&host, &settings, &metrics, &dialer).map_err(|fault| fault.what)?;
     let threads = IoThreads::here();
     let server = MemberServer::new(&settings, metrics, dialer, &threads, &threads);
     let asked_at = Cell::new(None);
     let signal = async {
         // The sender lives as long as the host.
-        let _ = ends.wait_for(|is_over| *is_over).await;
+        let _ = stop_requests.wait_for(|is_over| *is_over).await;
         asked_at.set(Some(Instant::now()));
         TERMINATE
     };
@@ -178,7 +179,8 @@ struct LoopTask {
     task: JoinHandle<()>,
 }
 
-/// Stops one loop after the other, as a server does last. `Member::stop` cannot wait for tasks.
+/// Stops one loop after the other, which is the last step of a server's shutdown. This happens here
+/// because `Member::stop` cannot wait for tasks.
 async fn stop_loops(loops: Vec<LoopTask>) -> turmoil::Result {
     for LoopTask { name, stop, task } in loops {
         stop();
@@ -191,17 +193,17 @@ async fn stop_loops(loops: Vec<LoopTask>) -> turmoil::Result {
 
 /// Opens the state machines on the disk's data, and starts the loops.
 fn open(
-    ground: &Host,
+    host: &Host,
     settings: &Settings,
     metrics: &Arc<Metrics>,
     dialer: &Dialer,
 ) -> Result<(Member, Vec<LoopTask>), StorageFault> {
     let clock = Clock::start();
-    let config = ground.config(settings);
-    let snapshot = ground.disk.snapshot();
+    let config = host.config(settings);
+    let snapshot = host.disk.snapshot();
     let stored = stored_metadata(snapshot.as_ref())?;
     let state = State::open(&config, snapshot, clock.now())?;
-    let log = ground.disk.load(&stored)?;
+    let log = host.disk.load(&stored)?;
     let replica = Replica::open(&config, stored, log, clock.now())?;
 
     let own = MemberIdentity { cluster: CLUSTER, member: config.member };
@@ -212,9 +214,9 @@ fn open(
     let parts = Parts {
         replica,
         state,
-        log: Box::new(ground.disk.clone()),
-        store: Box::new(ground.disk.clone()),
-        incoming: Arc::new(ground.disk.clone()),
+        log: Box::new(host.disk.clone()),
+        store: Box::new(host.disk.clone()),
+        incoming: Arc::new(host.disk.clone()),
         transport: peers.clone(),
         observer: Arc::new(observer),
         scrub_interval: settings.scrub_interval,
@@ -224,10 +226,12 @@ fn open(
     let stops = prepared.stops();
     let mut tasks = Vec::new();
     let (core, loops, fatal) = prepared.step_by_step();
-    for ((number, looped), stop) in (0..).zip(loops).zip(stops) {
-        let place = (config.boot * MEMBERS + ground.place) * 4 + number;
-        let name = looped.name();
-        let task = tokio::spawn(take_turns(looped, Rng::new(config.seed, Purpose::Step, place)));
+    for ((number, event_loop), stop) in (0..).zip(loops).zip(stops) {
+        // Each of the four loops of each start of each member has its own random numbers.
+        let place = (config.boot * MEMBERS + host.place) * 4 + number;
+        let name = event_loop.name();
+        let task =
+            tokio::spawn(take_turns(event_loop, Rng::new(config.seed, Purpose::Step, place)));
         tasks.push(LoopTask { name, stop, task });
     }
     let inbound = peers.attach(Arc::new(core.clone()), Arc::new(NoSnapshots));
@@ -241,20 +245,20 @@ fn open(
 }
 
 /// Runs the turns of a loop until it ends.
-async fn take_turns(mut looped: Box<dyn EventLoop>, mut rng: Rng) {
-    let is_on_disk = ["log", "store"].contains(&looped.name());
+async fn take_turns(mut event_loop: Box<dyn EventLoop>, mut rng: Rng) {
+    let is_on_disk = ["log", "store"].contains(&event_loop.name());
     loop {
-        let delay = match looped.step() {
+        let delay = match event_loop.step() {
             Next::Turn => Duration::ZERO,
             Next::Rest(rest) => rest,
             Next::End => return,
         };
-        let rest_ms = match is_on_disk {
+        let pause_ms = match is_on_disk {
             true if rng.below(STALL_ODDS) == 0 => rng.between(STALL_MS.0, STALL_MS.1),
-            true => *rng.pick(&DISK_RESTS_MS),
-            false => MACHINE_RESTS_MS,
+            true => *rng.pick(&DISK_PAUSES_MS),
+            false => STATE_MACHINE_PAUSE_MS,
         };
-        sleep(delay + Duration::from_millis(rest_ms)).await;
+        sleep(delay + Duration::from_millis(pause_ms)).await;
     }
 }
 

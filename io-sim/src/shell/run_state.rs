@@ -1,4 +1,7 @@
 //! The state that all clients of a run share: its plan, its log, and its progress.
+//!
+//! The plan lists the faults that the seed has chosen. The run is "healed" from the fixed time at
+//! which all faults have ended.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -11,10 +14,10 @@ use tokio::time::sleep;
 use super::client_log::{ClientLog, now};
 use super::plan::{HEALS_AT_MS, Plan};
 
-/// Time in which everything must recover after the faults.
+/// Timeout of each task that a client must complete after the faults.
 pub(super) const DUE: Duration = Duration::from_secs(20);
-/// Interval between two checks.
-const LOOK: Duration = Duration::from_millis(20);
+/// Interval at which `RunState::until` checks its condition.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The shared state of a run.
 pub(super) struct RunState {
@@ -52,12 +55,12 @@ impl RunState {
     /// Repeats a check until it succeeds.
     pub(super) async fn until(&self, holds: impl Fn(&Self) -> bool) {
         while !holds(self) {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-/// Decrements a counter.
+/// Counts a finished client out of `at_work` or `watching`.
 pub(super) fn leave(count: &Cell<u32>) {
     count.set(count.get().saturating_sub(1));
 }

@@ -1,4 +1,7 @@
 //! Runs a plan: hosts, links, faults and clients.
+//!
+//! A plan is the list of faults and the settings that a seed has chosen, and a trial is one run of
+//! it. A member's `place` is its position in the cluster, from 0.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -83,14 +86,14 @@ pub fn run(plan: Plan, observer: Box<dyn Observer>) -> Result<Report, String> {
 struct Trial {
     plan: Rc<Plan>,
     run_state: Rc<RunState>,
-    grounds: Vec<Rc<Host>>,
+    hosts: Vec<Rc<Host>>,
 }
 
 impl Trial {
     fn new(plan: Plan, keyring: &Arc<Keyring>, client_log: ClientLog) -> Self {
         let plan = Rc::new(plan);
-        let ground = |place| Rc::new(Host::new(place, &plan, keyring));
-        let grounds = (0..MEMBERS).map(ground).collect();
+        let new_host = |place| Rc::new(Host::new(place, &plan, keyring));
+        let hosts = (0..MEMBERS).map(new_host).collect();
         let run_state = Rc::new(RunState {
             plan: Rc::clone(&plan),
             client_log,
@@ -100,7 +103,7 @@ impl Trial {
             last_revision: Cell::new(None),
             changes: RefCell::default(),
         });
-        Self { plan, run_state, grounds }
+        Self { plan, run_state, hosts }
     }
 
     fn run(&self) -> (Option<Violation>, Duration) {
@@ -113,9 +116,9 @@ impl Trial {
             .tcp_capacity(SEGMENTS_MAX)
             .simulation_duration(LASTS_MAX)
             .build();
-        for (place, ground) in (0..).zip(&self.grounds) {
-            let ground = Rc::clone(ground);
-            sim.host(member_address(place), move || serve(Rc::clone(&ground)));
+        for (place, host) in (0..).zip(&self.hosts) {
+            let host = Rc::clone(host);
+            sim.host(member_address(place), move || serve(Rc::clone(&host)));
         }
         self.add_clients(&mut sim);
         let mut faults = Faults::of(&self.plan);
@@ -161,7 +164,8 @@ fn crash(what: &str) -> Violation {
 
 /// The remaining faults of the plan.
 struct Faults {
-    /// Begins and ends of faults: time, whether it begins, and the fault.
+    /// The pending starts and ends of faults, the latest first: the time in milliseconds, whether
+    /// it is a start, and the fault.
     due: Vec<(u64, bool, Fault)>,
     /// For each member, the number of current faults that keep it down.
     down: [u32; MEMBERS as usize],
@@ -198,7 +202,8 @@ impl Faults {
                 *down = if begins { *down + 1 } else { down.saturating_sub(1) };
             }
         }
-        // A member that was asked to stop takes some time.
+        // Restart the members that no fault keeps down. This is checked at every step, because a
+        // member that was asked to stop may still be running when its fault ends.
         for (place, down) in (0..).zip(self.down) {
             if down == 0 && !sim.is_host_running(member_address(place)) {
                 sim.bounce(member_address(place));
@@ -221,8 +226,8 @@ const fn name(fault: Fault) -> &'static str {
     }
 }
 
-fn address(party: Endpoint) -> IpAddr {
-    match party {
+fn address(endpoint: Endpoint) -> IpAddr {
+    match endpoint {
         Endpoint::Member(place) => member_address(place),
         Endpoint::Client(number) => client_address(number),
     }
@@ -235,7 +240,7 @@ fn others(place: u64) -> impl Iterator<Item = IpAddr> {
 fn begin(sim: &mut Sim<'_>, trial: &Trial, fault: Fault) {
     match fault {
         Fault::Crash(place) => sim.crash(member_address(place)),
-        Fault::Restart(place) => trial.grounds[place as usize].ask_to_end(),
+        Fault::Restart(place) => trial.hosts[place as usize].ask_to_end(),
         Fault::Cut(one, other) => sim.partition(address(one), address(other)),
         Fault::CutOneWay(one, other) => sim.partition_oneway(address(one), address(other)),
         Fault::Hold(one, other) => sim.hold(address(one), address(other)),

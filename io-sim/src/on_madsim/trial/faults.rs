@@ -1,4 +1,7 @@
 //! Injects the plan's faults, with madsim's API where it has one.
+//!
+//! The plan has the timed faults that a seed has chosen. `rest` is the duration of a fault in
+//! nanoseconds, sets of members are bit masks, and to "cut" a link is to lose its messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +20,12 @@ use crate::world::plan::Fault;
 use crate::world::turns::PlannedCrash;
 
 /// Interval between checks for members that stopped by themselves.
-const REVIVE_EVERY: Duration = Duration::from_millis(5);
+const RESTART_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Starts the tasks that inject the faults and restart members.
 pub(super) fn start(trial: &Arc<Trial>) {
     spawn(inject_all(trial.clone()));
-    spawn(revive(trial.clone()));
+    spawn(restart_stopped_members(trial.clone()));
 }
 
 async fn inject_all(trial: Arc<Trial>) {
@@ -31,7 +34,7 @@ async fn inject_all(trial: Arc<Trial>) {
         if trial.state().phase != Phase::Faults || trial.is_over() {
             return;
         }
-        if inflict(&trial, timed_fault.fault) {
+        if inject(&trial, timed_fault.fault) {
             *trial.state().fired.entry(timed_fault.fault.word()).or_default() += 1;
         }
     }
@@ -45,7 +48,7 @@ async fn sleep_until(at: u64) {
 }
 
 /// Restarts members that stopped by themselves.
-async fn revive(trial: Arc<Trial>) {
+async fn restart_stopped_members(trial: Arc<Trial>) {
     loop {
         for member in 0..trial.cluster.members() {
             let rest = trial.cluster.cluster_members[member].host.lock().resting.take();
@@ -53,7 +56,7 @@ async fn revive(trial: Arc<Trial>) {
                 start_after(&trial, member, rest);
             }
         }
-        sleep(REVIVE_EVERY).await;
+        sleep(RESTART_POLL_INTERVAL).await;
     }
 }
 
@@ -70,7 +73,7 @@ fn start_after(trial: &Arc<Trial>, member: usize, rest: u64) {
 }
 
 /// Injects a fault. Returns false if it has no target, or is not supported here.
-fn inflict(trial: &Arc<Trial>, fault: Fault) -> bool {
+fn inject(trial: &Arc<Trial>, fault: Fault) -> bool {
     let members = trial.cluster.members();
     let number = |node: u64| (node % members as u64) as usize;
     match fault {
@@ -90,6 +93,7 @@ fn inflict(trial: &Arc<Trial>, fault: Fault) -> bool {
             let Some(leader) = trial.cluster.leader() else { return false };
             let one = 1 << leader;
             let others = !(1 << leader);
+            // `way` 0 cuts both directions, 1 only that to the leader, 2 only that from it.
             let (from, to) = if way == 1 { (others, one) } else { (one, others) };
             cut(trial, from, to, way == 0, rest)
         }
@@ -99,6 +103,7 @@ fn inflict(trial: &Arc<Trial>, fault: Fault) -> bool {
         Fault::CutClients { node, way, rest } => {
             let crowd = trial.crowd.id();
             let member = trial.cluster.node(number(node));
+            // `way` 0 loses requests and responses, 1 only requests, 2 only responses.
             if way != 2 {
                 cut_link(trial, crowd, member, rest);
             }

@@ -1,5 +1,9 @@
 //! The second half of a run: faults are over within a quorum, and the cluster must recover, as in
 //! `world`.
+//!
+//! The plan names that quorum; the other members are lost for good. In this order, the quorum must
+//! elect a leader, serve all clients, and "settle": its members must be equal, and watchers up to
+//! date.
 
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -28,33 +32,34 @@ pub(super) async fn conduct(trial: &Arc<Trial>) {
 }
 
 async fn try_conduct(trial: &Arc<Trial>) -> Result<(), Over> {
-    let heals = trial.plan.healing();
-    await_due(trial, u64::MAX, "healing", || {
-        (now() >= heals).then_some(()).ok_or_else(String::new)
+    let faults_end_at = trial.plan.healing();
+    poll_until(trial, u64::MAX, "healing", || {
+        (now() >= faults_end_at).then_some(()).ok_or_else(String::new)
     })
     .await?;
     heal(trial);
     let timeout = trial.plan.shape.election_ms * 1_000_000;
-    await_due(trial, now() + 10 * timeout, "leader", || check_leader(trial)).await?;
+    poll_until(trial, now() + 10 * timeout, "leader", || check_leader(trial)).await?;
     begin_serving(trial);
-    await_due(trial, now() + liveness_checks::TIMEOUT, "served", || check_served(trial)).await?;
-    await_due(trial, now() + liveness_checks::TIMEOUT, "settled", || check_settled(trial)).await?;
+    poll_until(trial, now() + liveness_checks::TIMEOUT, "served", || check_served(trial)).await?;
+    poll_until(trial, now() + liveness_checks::TIMEOUT, "settled", || check_settled(trial)).await?;
     trial.state().phase = Phase::Resting;
     let until = now() + liveness_checks::longest_lease_time(&trial.plan.shape);
     let no_leases = || match now() < until && has_leases(trial) {
         true => Err(String::new()),
         false => Ok(()),
     };
-    await_due(trial, u64::MAX, "leases", no_leases).await?;
-    await_due(trial, now() + liveness_checks::TIMEOUT, "settled", || check_equal(trial)).await?;
+    poll_until(trial, u64::MAX, "leases", no_leases).await?;
+    poll_until(trial, now() + liveness_checks::TIMEOUT, "settled", || check_equal(trial)).await?;
     let open: Vec<_> = trial.state().open.keys().copied().collect();
     open.into_iter().for_each(|call| trial.conclude(call, &Outcome::Unknown));
     trial.observer.tell(|| Observation::Finished { quorum: quorum(trial) });
     Ok(())
 }
 
-/// Repeats a check until it succeeds or the time is over.
-async fn await_due(
+/// Repeats `check` until it succeeds. If it still fails at the time `until`, reports a liveness
+/// violation of `oracle`.
+async fn poll_until(
     trial: &Trial,
     until: u64,
     oracle: &'static str,

@@ -1,6 +1,10 @@
 //! Runs a plan of `world` on madsim: with the same calls, faults and oracles, but another scheduler
 //! and another network.
 //!
+//! `world` is the project's own simulator, and a plan has the faults and calls that a seed has
+//! chosen. A trial is one run of a plan. The plan's `quorum` is the set of members that are healthy
+//! once faults end; the others are lost for good.
+//!
 //! ```text
 //!   Plan --+-- calls   --> workers, watchers, lease clients: a task each, on one node
 //!          +-- faults  --> madsim's kill, pause, clog; the host's disk and clock
@@ -46,7 +50,7 @@ pub struct Report {
     pub ended_at: u64,
     /// Number of calls that got an answer.
     pub answered: u64,
-    /// Number of faults that struck, by kind.
+    /// Number of faults that were injected, by kind.
     pub fired: BTreeMap<&'static str, u64>,
 }
 
@@ -92,7 +96,7 @@ pub fn run(plan: &Plan, oracle: Box<dyn Observer + Send>) -> Report {
 /// The phase of a trial.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
-    /// Faults strike.
+    /// Faults are being injected.
     #[default]
     Faults,
     /// Faults are over within the quorum.
@@ -133,7 +137,8 @@ struct Trial {
 }
 
 async fn conduct(plan: Plan, observer: ObserverHandle, state: Arc<Mutex<TrialState>>) {
-    // A plan has no setup, which would choose these settings.
+    // In `world`, a schedule's setup chooses the settings below. A bare plan has none, so the
+    // server's defaults apply.
     let mut config = config_of(&plan, 0);
     let shipped = Config::shipped();
     config.has_fast_failover = shipped.has_fast_failover;
@@ -170,7 +175,7 @@ impl Trial {
         self.state().phase != Phase::Faults && self.plan.quorum >> member & 1 == 0
     }
 
-    /// Members for which faults end.
+    /// The members of the plan's quorum, which are healthy once faults end.
     fn inside(&self) -> impl Iterator<Item = usize> + use<> {
         let quorum = self.plan.quorum;
         (0..self.cluster.members()).filter(move |member| quorum >> member & 1 == 1)

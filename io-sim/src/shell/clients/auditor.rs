@@ -1,5 +1,8 @@
 //! Checks the whole cluster after the faults: all clients were served, the changes are complete,
 //! and no member still has streams of clients that left.
+//!
+//! Each check must succeed within the timeout `DUE`; otherwise the auditor reports a liveness
+//! violation with `ClientLog::miss`. A member's `place` is its position in the cluster, from 0.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -43,19 +46,19 @@ pub(in crate::shell) async fn audit(run_state: Rc<RunState>, number: u32) -> tur
         }
     }
     run_state.until(|run_state| run_state.watching.get() == 0).await;
-    if timeout(DUE, auditor.learn_changes()).await.is_err() {
+    if timeout(DUE, auditor.collect_changes()).await.is_err() {
         run_state.client_log.miss("no member reports all changes".to_owned());
     }
     auditor.caller.hang_up();
     for place in 0..MEMBERS {
         let mut left = String::new();
-        let looking = async {
-            while let Some(found) = auditor.find_left(place).await {
+        let polling = async {
+            while let Some(found) = auditor.fetch_leak(place).await {
                 left = found;
                 sleep(Duration::from_millis(200)).await;
             }
         };
-        if timeout(DUE, looking).await.is_err() {
+        if timeout(DUE, polling).await.is_err() {
             run_state
                 .client_log
                 .miss(format!("all clients left, but member {place} still has: {left}"));
@@ -88,7 +91,7 @@ impl Auditor {
     }
 
     /// Reads all changes up to now, through one watch.
-    async fn learn_changes(&mut self) {
+    async fn collect_changes(&mut self) {
         loop {
             let now = self.caller.call(get(key("last")), ANSWER_MAX).await;
             if let Outcome::Range(pb::RangeResponse { header: Some(header), .. }) = now
@@ -127,8 +130,9 @@ impl Auditor {
         Some(changes.map(|(revision, events)| Changes { revision, events }).collect())
     }
 
-    /// Streams and calls that a member still has, if any.
-    async fn find_left(&self, place: u64) -> Option<String> {
+    /// Fetches a member's metrics, and describes a stream or call that is still open, or why the
+    /// metrics could not be fetched. Returns `None` if nothing is left.
+    async fn fetch_leak(&self, place: u64) -> Option<String> {
         let run_state = &self.caller.run_state;
         let url = url(run_state.plan.is_secure, place, CLIENT_PORT);
         let Ok(url) = Url::parse(&url) else { return Some("no URL".to_owned()) };

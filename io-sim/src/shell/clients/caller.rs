@@ -1,4 +1,7 @@
 //! A client's connection, and unary calls on it.
+//!
+//! A member's `place` is its position in the cluster, from 0. Every call and its outcome are
+//! recorded in the client log, which passes them to the observer with the oracles.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -77,7 +80,7 @@ impl Caller {
         self.connection = None;
     }
 
-    /// Makes a call with a timeout.
+    /// Makes a call with a timeout. Every failure, also an error status, gives `Outcome::Unknown`.
     pub(super) async fn call(&mut self, what: Operation, timeout: Duration) -> Outcome {
         let Some((member, channel)) = self.connect().await else { return Outcome::Unknown };
         let client_log = self.run_state.client_log.clone();

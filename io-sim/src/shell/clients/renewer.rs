@@ -1,7 +1,10 @@
 //! A client that renews a lease.
 //!
 //! An acknowledged renewal counts from the time of its call. Until the TTL has passed since then,
-//! no member may report that the lease is gone, and its key must exist.
+//! no member may report that the lease is gone, and its key must exist. The client reports a
+//! violation of this rule with `ClientLog::object`. After the faults have ended ("healed"), it must
+//! renew and then revoke a lease, each within the timeout `DUE`; otherwise it reports a liveness
+//! violation with `ClientLog::miss`.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,27 +30,29 @@ const REQUESTS_MAX: usize = 4;
 /// Minimum and maximum TTL, in seconds.
 const TTL_S: (u64, u64) = (4, 9);
 
-/// Renews one lease after another until the faults end. The last lease must survive until it is
-/// revoked.
+/// Runs the lease client with this `number`. It keeps a lease alive until the faults end, and
+/// requests a new one whenever the lease expires. The last lease must survive until it is revoked.
 pub(in crate::shell) async fn keep(run_state: Rc<RunState>, number: u32) -> turmoil::Result {
-    let mut renewer = Renewer { caller: Caller::new(&run_state, number), granted: 0, held: None };
+    let mut renewer =
+        Renewer { caller: Caller::new(&run_state, number), grant_requests: 0, held: None };
     while !run_state.is_healed() {
-        renewer.go_on().await;
+        renewer.renew_on_one_stream().await;
     }
-    if timeout(DUE, renewer.renew_again()).await.is_err() {
+    if timeout(DUE, renewer.renew_until_acknowledged()).await.is_err() {
         run_state.client_log.miss(format!("client {number} cannot keep a lease alive"));
     }
-    if timeout(DUE, renewer.give_up()).await.is_err() {
+    if timeout(DUE, renewer.revoke_until_gone()).await.is_err() {
         run_state.client_log.miss(format!("client {number} cannot revoke its lease"));
     }
+    // The auditor begins when all clients have counted themselves out here.
     leave(&run_state.at_work);
     Ok(())
 }
 
 struct Renewer {
     caller: Caller,
-    /// Number of requested leases.
-    granted: i64,
+    /// Number of grants that were requested, whether or not they succeeded.
+    grant_requests: i64,
     held: Option<HeldLease>,
 }
 
@@ -56,7 +61,7 @@ struct Renewer {
 struct HeldLease {
     id: i64,
     ttl: Duration,
-    /// Time until which it must exist.
+    /// Time until which the lease must exist.
     promised: Time,
     /// Whether the put of its key was acknowledged.
     has_key: bool,
@@ -66,19 +71,19 @@ type Renewals = (mpsc::Sender<pb::LeaseKeepAliveRequest>, Streaming<pb::LeaseKee
 
 impl Renewer {
     /// Ensures that there is a lease with a key, and renews it until the stream ends.
-    async fn go_on(&mut self) {
-        if !self.have_lease().await {
+    async fn renew_on_one_stream(&mut self) {
+        if !self.ensure_lease().await {
             self.caller.hang_up();
             return sleep(Duration::from_millis(100)).await;
         }
-        let Some((member, mut renewals)) = self.open().await else {
+        let Some((member, mut renewals)) = self.open_stream().await else {
             self.caller.hang_up();
             return sleep(Duration::from_millis(100)).await;
         };
         while !self.caller.run_state.is_healed() && self.renew(member, &mut renewals).await {
             let Some(held) = self.held else { return };
             if self.caller.rng.below(4) == 0 {
-                self.look_for_key().await;
+                self.check_key_exists().await;
             }
             sleep(held.ttl / 4).await;
         }
@@ -87,10 +92,13 @@ impl Renewer {
         }
     }
 
-    async fn have_lease(&mut self) -> bool {
+    /// Requests a lease if none is held, and puts its key if that is not acknowledged yet. Returns
+    /// whether the client holds a lease afterwards.
+    async fn ensure_lease(&mut self) -> bool {
         if self.held.is_none() {
-            self.granted += 1;
-            let id = i64::from(self.caller.id.0) * 1_000 + self.granted;
+            self.grant_requests += 1;
+            // Each client has its own range of lease IDs.
+            let id = i64::from(self.caller.id.0) * 1_000 + self.grant_requests;
             let seconds = self.caller.rng.between(TTL_S.0, TTL_S.1);
             let grant = pb::LeaseGrantRequest { id, ttl: i64::try_from(seconds).unwrap_or(9) };
             let called = now();
@@ -104,22 +112,24 @@ impl Renewer {
         let write = put(key(&format!("lease/{id}")), format!("of {id}"), id);
         let is_put = self.caller.call(write, ANSWER_MAX).await != Outcome::Unknown;
         self.held.iter_mut().for_each(|held| held.has_key = is_put);
-        // It may have expired in the meantime, or the answer was lost.
-        is_put || !self.is_due(self.held)
+        // The put failed or its answer was lost. The lease is still usable unless it may have
+        // expired in the meantime.
+        is_put || !self.forget_if_expired(self.held)
     }
 
-    /// Whether the lease may have expired.
-    fn is_due(&mut self, held: Option<HeldLease>) -> bool {
-        let is_due = held.is_some_and(|held| held.promised <= now());
-        if is_due {
+    /// Forgets the lease if its promised time has passed, so that it may have expired. Returns
+    /// whether the lease was forgotten.
+    fn forget_if_expired(&mut self, held: Option<HeldLease>) -> bool {
+        let may_have_expired = held.is_some_and(|held| held.promised <= now());
+        if may_have_expired {
             self.held = None;
         }
-        is_due
+        may_have_expired
     }
 
     /// Opens a stream with a first renewal: the response's headers arrive only with the first
     /// answer.
-    async fn open(&mut self) -> Option<(MemberId, Renewals)> {
+    async fn open_stream(&mut self) -> Option<(MemberId, Renewals)> {
         let id = self.held?.id;
         let (member, channel) = self.caller.connect().await?;
         let (requests, sent) = mpsc::channel(REQUESTS_MAX);
@@ -130,43 +140,43 @@ impl Renewer {
             let mut answers = client.lease_keep_alive(sent).await.ok()?.into_inner();
             Some((answers.message().await.ok()??, answers))
         };
-        let answers = self.ask(member, opening).await?;
+        let answers = self.record_renewal(member, opening).await?;
         Some((member, (requests, answers)))
     }
 
     /// Renews once. Returns whether both the lease and the stream still exist.
     async fn renew(&mut self, member: MemberId, (requests, answers): &mut Renewals) -> bool {
         let Some(HeldLease { id, .. }) = self.held else { return false };
-        let asking = async {
+        let renewal = async {
             requests.send(pb::LeaseKeepAliveRequest { id }).await.ok()?;
             Some((answers.message().await.ok()??, ()))
         };
-        self.ask(member, asking).await.is_some()
+        self.record_renewal(member, renewal).await.is_some()
     }
 
-    /// Reports a renewal and its outcome. Returns `None` if there is no lease or no stream any
-    /// more.
-    async fn ask<T>(
+    /// Awaits `renewal`, and records the call and its outcome in the client log. Returns `None` if
+    /// there is no lease or no stream any more.
+    async fn record_renewal<T>(
         &mut self,
         member: MemberId,
-        asking: impl Future<Output = Option<(pb::LeaseKeepAliveResponse, T)>>,
+        renewal: impl Future<Output = Option<(pb::LeaseKeepAliveResponse, T)>>,
     ) -> Option<T> {
         let id = self.held?.id;
         let called = now();
         let client_log = self.caller.run_state.client_log.clone();
         let request = Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id });
         let call = client_log.begin(self.caller.id, member, &Operation::Request(request));
-        let answered = timeout(ANSWER_MAX, asking).await.ok().flatten();
+        let answered = timeout(ANSWER_MAX, renewal).await.ok().flatten();
         let outcome = answered.as_ref().map_or(Outcome::Unknown, |(answer, _)| {
             Outcome::Response(Response::LeaseKeepAlive(*answer))
         });
         client_log.end(self.caller.id, call, &outcome);
         let (answer, rest) = answered?;
-        self.note(called, &answer).then_some(rest)
+        self.process_answer(called, &answer).then_some(rest)
     }
 
     /// Processes an answer. Returns whether the lease exists.
-    fn note(&mut self, called: Time, answer: &pb::LeaseKeepAliveResponse) -> bool {
+    fn process_answer(&mut self, called: Time, answer: &pb::LeaseKeepAliveResponse) -> bool {
         let Some(mut held) = self.held else { return false };
         if answer.ttl > 0 {
             self.caller.run_state.client_log.count("renewals");
@@ -174,12 +184,13 @@ impl Renewer {
             self.held = Some(held);
             return true;
         }
-        self.check(held, "a member reports that it does not exist");
+        self.report_if_gone_early(held, "a member reports that it does not exist");
         self.held = None;
         false
     }
 
-    fn check(&self, held: HeldLease, why: &str) {
+    /// Reports a violation if a lease that was found to be gone should still exist.
+    fn report_if_gone_early(&self, held: HeldLease, why: &str) {
         let HeldLease { id, promised, .. } = held;
         if now() < promised {
             let what = format!("lease {id} was promised until {promised:?}, but {why}");
@@ -189,22 +200,22 @@ impl Renewer {
     }
 
     /// Checks that the key of a live lease exists.
-    async fn look_for_key(&mut self) {
+    async fn check_key_exists(&mut self) {
         let Some(held @ HeldLease { id, has_key: true, .. }) = self.held else { return };
         let read = get(key(&format!("lease/{id}")));
         if let Outcome::Range(found) = self.caller.call(read, ANSWER_MAX).await
             && found.kvs.is_empty()
         {
-            self.check(held, "its key does not exist");
+            self.report_if_gone_early(held, "its key does not exist");
             self.held = None;
         }
     }
 
     /// Repeats until a renewal is acknowledged.
-    async fn renew_again(&mut self) {
+    async fn renew_until_acknowledged(&mut self) {
         loop {
             self.caller.hang_up();
-            if self.have_lease().await && self.open().await.is_some() {
+            if self.ensure_lease().await && self.open_stream().await.is_some() {
                 return;
             }
             sleep(Duration::from_millis(100)).await;
@@ -212,12 +223,12 @@ impl Renewer {
     }
 
     /// Repeats until the lease is revoked or has expired.
-    async fn give_up(&mut self) {
+    async fn revoke_until_gone(&mut self) {
         while let Some(HeldLease { id, .. }) = self.held {
             let revoke = Request::LeaseRevoke(pb::LeaseRevokeRequest { id });
             let revoke = Operation::Request(revoke);
             let outcome = self.caller.call(revoke, ANSWER_MAX).await;
-            if outcome != Outcome::Unknown || self.is_due(self.held) {
+            if outcome != Outcome::Unknown || self.forget_if_expired(self.held) {
                 return;
             }
             self.caller.hang_up();

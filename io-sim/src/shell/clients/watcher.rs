@@ -1,4 +1,8 @@
 //! A client that watches all keys.
+//!
+//! After a failure it resumes at the first revision that it lacks. When the faults have ended
+//! ("healed") and the auditor has made the last write, the watcher must reach that revision within
+//! the timeout `DUE`; otherwise it reports a liveness violation with `ClientLog::miss`.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -67,7 +71,7 @@ impl Watcher {
         let client_log = self.caller.run_state.client_log.clone();
         let client = self.caller.id;
         let stream = client_log.open_stream(client, member);
-        let create = self.create();
+        let create = self.create_request();
         client_log.sent(client, stream, &create);
         if requests.try_send(create).is_ok() {
             let mut client_of_watch = WatchClient::new(channel);
@@ -110,12 +114,12 @@ impl Watcher {
     async fn pause(&mut self) {
         if self.is_slow && !self.caller.run_state.is_healed() && self.caller.rng.below(8) == 0 {
             self.caller.run_state.client_log.count("pauses of watchers");
-            let rest_ms = self.caller.rng.below(PAUSE_MS_MAX);
-            sleep(Duration::from_millis(rest_ms)).await;
+            let pause_ms = self.caller.rng.below(PAUSE_MS_MAX);
+            sleep(Duration::from_millis(pause_ms)).await;
         }
     }
 
-    fn create(&mut self) -> pb::WatchRequest {
+    fn create_request(&mut self) -> pb::WatchRequest {
         let create = pb::WatchCreateRequest {
             key: Bytes::from_static(KEYS),
             range_end: Bytes::from_static(KEYS_END),

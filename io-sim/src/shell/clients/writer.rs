@@ -1,4 +1,8 @@
 //! A client that writes and reads.
+//!
+//! An impatient writer has such short timeouts that it abandons calls in flight. When the faults
+//! have ended ("healed"), each member must serve the writer within the timeout `DUE`; otherwise the
+//! writer reports a liveness violation with `ClientLog::miss`.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,19 +23,19 @@ use crate::world::observe::{Operation, Outcome};
 /// Number of keys.
 const KEYS_MAX: u64 = 5;
 /// Maximum timeout of an impatient writer, in milliseconds.
-const SHORT_REST_MS_MAX: u64 = 60;
+const IMPATIENT_TIMEOUT_MS_MAX: u64 = 60;
 
 /// Writes and reads until the faults end; then every member must serve it.
 pub(in crate::shell) async fn write(
     run_state: Rc<RunState>,
     number: u32,
-    is_hasty: bool,
+    is_impatient: bool,
 ) -> turmoil::Result {
-    let mut writer = Writer { caller: Caller::new(&run_state, number), is_hasty, written: 0 };
+    let mut writer = Writer { caller: Caller::new(&run_state, number), is_impatient, written: 0 };
     while !run_state.is_healed() {
-        writer.act().await;
-        let rest_ms = writer.caller.rng.between(5, 120);
-        sleep(Duration::from_millis(rest_ms)).await;
+        writer.make_random_call().await;
+        let pause_ms = writer.caller.rng.between(5, 120);
+        sleep(Duration::from_millis(pause_ms)).await;
     }
     for place in 0..MEMBERS {
         if timeout(DUE, writer.be_served_by(place)).await.is_err() {
@@ -44,15 +48,15 @@ pub(in crate::shell) async fn write(
 
 struct Writer {
     caller: Caller,
-    is_hasty: bool,
+    is_impatient: bool,
     written: u64,
 }
 
 impl Writer {
-    async fn act(&mut self) {
-        let what = self.draw();
-        let timeout = match self.is_hasty {
-            true => Duration::from_millis(self.caller.rng.below(SHORT_REST_MS_MAX)),
+    async fn make_random_call(&mut self) {
+        let what = self.random_operation();
+        let timeout = match self.is_impatient {
+            true => Duration::from_millis(self.caller.rng.below(IMPATIENT_TIMEOUT_MS_MAX)),
             false => ANSWER_MAX,
         };
         let outcome = self.caller.call(what, timeout).await;
@@ -62,7 +66,7 @@ impl Writer {
         }
     }
 
-    fn draw(&mut self) -> Operation {
+    fn random_operation(&mut self) -> Operation {
         let key = key(&self.caller.rng.below(KEYS_MAX).to_string());
         match self.caller.rng.below(12) {
             0..=4 => put(key, self.value(), 0),

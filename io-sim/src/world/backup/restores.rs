@@ -1,4 +1,7 @@
-//! Reads a bucket as the commands do, and describes the clusters that have written to it.
+//! Restores from a backup's bucket as the command-line tools do, and describes the clusters that
+//! have written to it.
+//!
+//! A timeline is the backup of one cluster since its founding or restore.
 
 use bytes::Bytes;
 use quorate_core::backup::{
@@ -27,7 +30,7 @@ pub struct Restored {
     pub known_until_ms: Option<u64>,
 }
 
-/// A cluster of one member that has run after the run.
+/// A cluster of one member that was started after the end of the simulated run.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Cluster {
@@ -47,7 +50,8 @@ pub struct Cluster {
     pub stopped_ms: Option<u64>,
 }
 
-/// Restores a state of a timeline. After each damaged object, it tries again without that.
+/// Restores a state of a timeline. Whenever an object turns out to be damaged, the restore starts
+/// again without that object.
 pub fn restore(
     bucket: &dyn BucketRead,
     contents: &Contents,

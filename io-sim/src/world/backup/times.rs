@@ -1,4 +1,8 @@
-//! Notes which entry each leader had applied when its clock showed a time: the meaning of a time.
+//! Records which entry each leader had applied at each time of its wall clock. From this, the
+//! oracles know which state a restore to a given time must produce.
+//!
+//! A timeline is the backup of one cluster since its founding or restore. A step is one call of a
+//! member's backup state machine.
 
 use std::ops::RangeInclusive;
 
@@ -10,7 +14,7 @@ const STEP_MS_MAX: u64 = 5_600;
 /// A new leader takes over the changes of less than this time from before.
 const TAKEN_OVER_MS: u64 = 11_000;
 
-/// A time in which one member led, or was about to, and its time of day went on.
+/// A period in which one member led, or was about to, and its wall clock did not jump.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Stretch {
@@ -37,19 +41,20 @@ pub(crate) fn has_fresh_heartbeat(machine: &Backup, now: Time) -> bool {
     machine.health(now).heartbeat_age <= Duration::from_millis(3_200)
 }
 
-/// The memory of one run of a member, for its stretches.
+/// Builds the stretches of one member, from its start to its stop.
 #[derive(Default)]
 pub(crate) struct Times {
-    /// Both clocks at the last step.
+    /// The monotonic clock, and the wall clock in milliseconds, at the last step.
     last: (Time, u64),
     /// As leader: the number of its present stretch.
     stretch: Option<usize>,
-    /// Otherwise: what it has applied since it led.
-    followed: Vec<(u64, u64)>,
+    /// While it does not lead: the times of day and applied entries since it last led.
+    applied_as_follower: Vec<(u64, u64)>,
 }
 
 impl Times {
-    /// Whether all was well since the last step.
+    /// Whether the member leads, both its clocks have advanced alike since the last step, and its
+    /// backup is up to date.
     pub(crate) fn is_healthy(&self, machine: &Backup, now: Time, now_ms: u64) -> bool {
         let passed_ms = now.since(self.last.0).as_millis() as u64;
         self.stretch.is_some()
@@ -71,17 +76,17 @@ impl Times {
         let is_skip = self.stretch.is_some() && now_ms > last_ms + STEP_MS_MAX;
         if now_ms < last_ms || is_skip {
             self.stretch = None;
-            self.followed = Vec::new();
+            self.applied_as_follower = Vec::new();
         }
         let step = entries.map(|index| (now_ms, index));
         let Some((Leadership { timeline, .. }, is_healthy)) = leads else {
             self.stretch = None;
-            return self.followed.extend(step);
+            return self.applied_as_follower.extend(step);
         };
         let number = self.stretch.filter(|it| stretches[*it].timeline == timeline);
         let number = *self.stretch.insert(number.unwrap_or(stretches.len()));
         if number == stretches.len() {
-            let mut applied = std::mem::take(&mut self.followed);
+            let mut applied = std::mem::take(&mut self.applied_as_follower);
             let old = applied.partition_point(|(ms, _)| ms + TAKEN_OVER_MS < now_ms);
             applied.drain(..old.saturating_sub(1));
             stretches.push(Stretch { timeline, applied, healthy: Vec::new() });

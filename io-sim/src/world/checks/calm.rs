@@ -1,5 +1,8 @@
 //! The end of a run: a cluster without faults and load gets one call at a time, and then none.
 //!
+//! This phase is called the "calm". A cluster is "at rest" when nothing is under way in it. A turn
+//! is one pass of a state machine over its waiting inputs.
+//!
 //! ```text
 //!   at rest --Calm--> a call, its response, the next call ... --> at rest --AtRest--> silence
 //! ```
@@ -96,12 +99,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         drifts.max().unwrap_or(0).into()
     }
 
-    /// The simulator's time for a span on the slowest clock.
+    /// How many nanoseconds of simulator time `span` lasts on the slowest clock.
     pub(crate) fn longest(&self, span: Duration) -> u64 {
         span.as_micros() as u64 * MILLION / (MILLION - self.drift_ppm()) * 1_000
     }
 
-    /// The simulator's time for a span on the fastest clock.
+    /// How many nanoseconds of simulator time `span` lasts on the fastest clock.
     pub(crate) fn shortest(&self, span: Duration) -> u64 {
         span.as_micros() as u64 * MILLION / (MILLION + self.drift_ppm()) * 1_000
     }
@@ -133,25 +136,26 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     /// The time in which the leader compacts a revision by itself, if the run waits for that. The
     /// revision is old enough after a period, and the next compaction follows within another one.
-    /// The leader looks ten times in a period, but at most ten times in a second, and each of the
-    /// two steps may cost it two looks.
+    /// The leader checks ten times in a period, but at most ten times in a second, and each of the
+    /// two steps may be late by two checks.
     pub(crate) fn compaction_time(&self) -> Option<u64> {
         let AutoCompaction::Periodic(period) = self.leader_config().auto_compaction else {
             return None;
         };
         let period = period.min(Duration::from_nanos(COMPACTION_WAIT_MAX));
-        let look = period.max(Duration::from_secs(1)) / 10;
-        let time = self.longest(2 * period + 4 * look) + self.response_time_max();
+        let check_interval = period.max(Duration::from_secs(1)) / 10;
+        let time = self.longest(2 * period + 4 * check_interval) + self.response_time_max();
         (time <= COMPACTION_WAIT_MAX).then_some(time)
     }
 
-    /// Whether a leader from this time may not know its followers yet. It does at its next tick.
+    /// Whether a leader that was elected at `since` may not know the state of its followers yet. It
+    /// learns that at its next tick.
     fn is_leader_new(&self, since: u64) -> bool {
         let tick = self.longest(self.leader_config().heartbeat_interval);
         self.now() < since + self.response_time_max() + tick
     }
 
-    /// Whether the present stage lasts.
+    /// Whether the run must keep waiting in the current stage.
     pub(crate) fn awaits_calm(&self) -> bool {
         let now = self.now();
         let config = self.leader_config();
@@ -178,7 +182,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// Gives up the calm if a leader that keeps few entries cuts off some that a follower lacks.
+    /// Abandons the calm if a leader compacts its log up to `index` while a follower still lacks
+    /// some of those entries.
     pub(crate) fn note_cut(&mut self, node: usize, index: LogIndex) {
         let lacks = |other: usize| other != node && self.nodes[other].acknowledged < index;
         if !matches!(self.calm.stage, Stage::Waiting | Stage::Silent(_))
@@ -217,10 +222,10 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.note(None, || String::from("! calm"));
                 self.tell_shell(&ShellObservation::Calm { quorum, within });
                 if self.move_leadership().is_none() {
-                    self.call_calmly(0);
+                    self.make_calm_call(0);
                 }
             }
-            Stage::Moving | Stage::Moved(_) => self.call_calmly(0),
+            Stage::Moving | Stage::Moved(_) => self.make_calm_call(0),
             Stage::Calling(_) | Stage::Called(_) => {
                 (self.calm.stage, self.calm.stored_bytes) =
                     (Stage::Silent(now), self.stored_bytes());
@@ -255,7 +260,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(crate) fn calm_call_concluded(&mut self) {
         match self.calm.stage {
             Stage::Moving => self.calm.stage = Stage::Moved(self.now()),
-            Stage::Calling(number) => self.call_calmly(number + 1),
+            Stage::Calling(number) => self.make_calm_call(number + 1),
             _ => {}
         }
     }
@@ -280,7 +285,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let client = self.clients.operator_number();
         let is_quick = self.response_time_max() + self.longest(config.heartbeat_interval)
             < self.shortest(config.election_timeout);
-        // A priority would move it back.
+        // With leader priorities, the cluster would move leadership back by itself.
         (!self.has_priorities()).then_some(())?;
         let from = self.leader()?;
         let to = self.pick_voter();
@@ -298,7 +303,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Makes the call of this number at any voter.
-    fn call_calmly(&mut self, number: usize) {
+    fn make_calm_call(&mut self, number: usize) {
         let node = self.pick_voter();
         let client = self.clients.operator_number();
         let call = self.next_call();
@@ -311,7 +316,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.call(client, node, CallPurpose::Calm, operation);
     }
 
-    /// One call for each way that a call can take through a cluster.
+    /// The call with this `number`; `None` after the last one. Together, the calls cover each path
+    /// that a request can take through a cluster.
     fn calm_operation(&mut self, number: usize, node: usize, call: u64) -> Option<Operation> {
         let read = pb::RangeRequest { key: request::key(0), ..pb::RangeRequest::default() };
         let id = LEASE;

@@ -1,4 +1,7 @@
 //! The beginning and the end of a client's call.
+//!
+//! `client` and `node` are the indexes of a client and of a machine. Each call and its outcome are
+//! reported to the oracles with `tell`.
 
 use quorate_core::Request;
 
@@ -26,6 +29,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.attempt(client, node, purpose, operation, attempts);
     }
 
+    /// Sends one attempt of a call, under the number that `next_call` returned last.
     pub(super) fn attempt(
         &mut self,
         client: usize,
@@ -59,12 +63,13 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.send_up(client, node, ToMember::Call(call, operation));
     }
 
-    /// The number of the next call.
+    /// Allocates the number of the next call.
     pub(crate) fn next_call(&mut self) -> u64 {
         self.clients.last_call += 1;
         self.clients.last_call
     }
 
+    /// Ends a call whose timeout has passed. Its outcome is unknown.
     pub(crate) fn give_up(&mut self, call: u64) {
         self.end_at_member(CallId(call));
         self.conclude(CallId(call), Outcome::Unknown);
@@ -84,7 +89,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         Some(open)
     }
 
-    /// Ends a call with an outcome, unless it already has one.
+    /// Ends a call with an outcome, unless it already has one, and passes the outcome to the client
+    /// that made the call.
     pub(crate) fn conclude(&mut self, call: CallId, outcome: Outcome) {
         let Some(open) = self.close_call(call, &outcome) else { return };
         let client = open.client;

@@ -1,4 +1,11 @@
 //! The event loop, and the start and stop of members.
+//!
+//! The "world" is all simulated machines with their network, disks and clients. It executes a plan,
+//! the faults and calls that a seed has chosen, and reports what happens to an observer, which
+//! holds the oracles. `node` is the index of a machine, and `boot` counts the stops of its member.
+//! A turn is one pass of a state machine over its waiting inputs. The "shell" is the code around
+//! the state machines that does their I/O. An exception is a situation in which the guarantees do
+//! not hold.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -50,9 +57,9 @@ pub struct World<F: Factory, O> {
     pub(crate) factory: Arc<F>,
     pub(crate) plan: Plan,
     pub(crate) setup: Vec<Setup>,
-    /// Decides about aimed faults.
+    /// Random numbers for faults that are triggered by what a member has just done.
     pub(crate) aim_rng: Rng,
-    /// The fresh copy of a cluster has none.
+    /// `None` in the temporary world that runs a fresh copy of the cluster for comparison.
     pub(crate) observer: Option<O>,
     pub(crate) queue: Queue<Event>,
     /// State machines whose turn is now.
@@ -78,7 +85,7 @@ pub struct World<F: Factory, O> {
     pub(crate) lost: u64,
     /// The ID of the cluster under test; with `--join`, 0 until it is founded.
     pub(crate) cluster: ClusterId,
-    /// Whether a member of it has published its name.
+    /// Whether a member of that cluster has published its name.
     pub(crate) has_begun: bool,
     pub(crate) join: Option<Join>,
     pub(crate) past: BTreeMap<MemberId, MemberHistory>,
@@ -109,7 +116,7 @@ pub struct World<F: Factory, O> {
     pub(crate) last_requests: Vec<LastRequest>,
     pub(crate) limit_changes: Vec<LimitChange>,
     pub(crate) violation: Option<Violation>,
-    /// Number of faults that struck, by kind.
+    /// How often each kind of fault was injected, and how often other notable things happened.
     pub(crate) fired: BTreeMap<&'static str, u64>,
     pub(crate) twins: Twins,
     events: u64,
@@ -432,7 +439,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let is_newest = config.knows_limits && self.setup.contains(&Setup::Shipped {});
         config.expires_proposals = is_newest;
         config.reads_history_apart = is_newest;
-        // With `--join`, all founders run already.
+        // With `--join`, all founders are already running, so the first one can campaign at once.
         let is_first = config.bootstrap.first().is_some_and(|first| first.id == config.member);
         config.stands_first = match self.join {
             Some(_) => is_first && !known.is_empty(),
@@ -464,7 +471,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// The member loses power now.
+    /// The member loses power now, and is started again after `rest` nanoseconds.
     pub(crate) fn crash(&mut self, node: usize, rest: u64, why: Stop) {
         if !self.nodes[node].is_up() {
             return;
@@ -474,8 +481,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.queue.push(at, Class::Fault, Event::Start(node));
     }
 
-    /// A member stops until it is started. If it `is_heard`, the messages it sent last still arrive
-    /// until then.
+    /// Stops a member without scheduling its next start. With `is_heard`, the messages that it has
+    /// in flight still arrive, until it starts again.
     pub(crate) fn stop(&mut self, node: usize, why: Stop, is_heard: bool) {
         if !self.nodes[node].is_up() {
             return;
@@ -505,12 +512,13 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// Number of events, and the network's counters.
+    /// The number of events so far, and the network, which has its own counters.
     pub(crate) fn counts(&self) -> (u64, &Network) {
         (self.events, &self.network)
     }
 
-    /// Returns the credit for all frames that were passed on.
+    /// Tells the state how many more responses each watch stream can take: one for each response
+    /// that was passed on. `slow` selects the streams of slow clients, or the others.
     pub(crate) fn return_credit(&mut self, node: usize, slow: bool) {
         let credit = &mut self.nodes[node].credit[usize::from(slow)];
         for (stream, frames) in std::mem::take(credit) {

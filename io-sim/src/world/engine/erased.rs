@@ -1,4 +1,5 @@
-//! Hides the types of a factory and an observer from the world, so that it is compiled only once.
+//! Type erasure for factories and observers, so that the simulator (`World`) is compiled only once.
+//! A factory opens a member's state machines; an observer checks what happens in a run.
 //!
 //! The world is generic, and the compiler would build its whole code again for each pair of factory
 //! and observer, in each crate that runs one. Behind these wrappers it depends only on the types of

@@ -1,4 +1,9 @@
 //! The events of the simulator's queue, and the phases of a run.
+//!
+//! In most variants, the first `usize` is the index of a machine, and a `u64` after it is that
+//! machine's `boot` count, by which events from before a restart are recognized. A turn is one pass
+//! of a state machine over its waiting inputs. The plan and the setup are what the seed has chosen
+//! before the run.
 
 use quorate_core::ids::MemberId;
 use quorate_core::member::ReplicaInput;
@@ -16,9 +21,9 @@ use crate::world::table::Content;
 
 /// A scheduled event.
 pub(crate) enum Event {
-    /// The next fault of the plan.
+    /// The fault with this index in the plan is injected.
     Strike(usize),
-    /// The next call of the plan.
+    /// The client call with this index in the plan begins.
     Planned(usize),
     /// A pause, a disk fault or similar ends.
     Ends(usize, u64, FaultEnd),
@@ -44,7 +49,7 @@ pub(crate) enum Event {
     Timer(usize, u64, Part),
     /// The delay of a state machine's inputs ends.
     Release(usize, u64, Part),
-    /// The shell returns credit for watch frames.
+    /// The state learns that its watch streams can take more responses.
     Credit(usize, u64, bool),
     /// A client acts on its own.
     Wake(usize),
@@ -64,9 +69,9 @@ pub(crate) enum Event {
     Lifecycle(usize),
     /// A question, an answer or a greeting arrives, for that run of a process's `Lifecycle`.
     Exchange(usize, u64, Box<Exchange>),
-    /// The time of the setup's part of this number has come.
+    /// The operator executes the item of the setup that has this index.
     Operate(usize),
-    /// The operator goes on with a machine.
+    /// The operator takes the next step of an operation on a machine.
     FollowUp(usize, FollowUp),
     /// Members connect again, and the operator looks after the machines.
     Tend,
@@ -78,7 +83,7 @@ pub(crate) enum Event {
     GiveUp(u64),
     /// A client repeats a call that was sent away.
     Repeat(CallId, Box<Operation>),
-    /// A member asks its limits again about something that waits.
+    /// A member checks again whether its client limits admit a waiting request.
     Readmit(usize, u64, Waiter),
     /// Faults end within the quorum.
     Heal,
@@ -111,7 +116,7 @@ pub(crate) enum FaultEnd {
 /// The phase of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Faults strike.
+    /// Faults are being injected.
     Faults,
     /// Faults are over; a cluster with `--join` must reach its size.
     Resizing,

@@ -39,7 +39,8 @@ pub struct Queue<E> {
     free: Vec<u32>,
     sequence: u64,
     now: u64,
-    /// Number of turns that have led to the present one. Events inherit it.
+    /// Length of the chain of state machine turns that has caused the current event. New events
+    /// inherit it. An ever longer chain reveals messages that cause each other without end.
     pub(crate) depth: u64,
 }
 

@@ -1,4 +1,11 @@
 //! Runs a plan and returns a report, and finds where two runs of one plan differ.
+//!
+//! A plan is what a seed decides before the run: the cluster's size, the faults and the clients'
+//! calls. A schedule is a plan together with its setup, which adds further settings and operations.
+//! The world is the simulated machines, network and clients that execute a schedule. An event is
+//! one item of the world's queue. A step is the unit that the trace hashes: one pass of a member's
+//! state machine over its waiting inputs, with the resulting outputs. `Wanted` selects the steps
+//! and lines of text that a run records besides that hash.
 
 #[doc(hidden)]
 // Deprecated aliases.
@@ -25,11 +32,12 @@ pub struct Report<O> {
     pub ended_at: u64,
     /// The trace.
     pub recording: Recording,
-    /// Number of events.
+    /// Number of events that were taken from the queue.
     pub events: u64,
     /// Number of calls that got an answer.
     pub answered: u64,
-    /// Number of faults that struck, by kind.
+    /// How often each kind of fault fired, that is, was injected. Other notable occurrences, such
+    /// as exceptions, are counted here too.
     pub fired: BTreeMap<&'static str, u64>,
     /// The network's counters.
     pub network: Counts,
@@ -38,7 +46,9 @@ pub struct Report<O> {
 }
 
 impl<O> Report<O> {
-    /// The name of the exception in `docs/identity.md` that has excused a violation.
+    /// The name of the exception that has excused a violation in this run, if any. An exception is
+    /// a situation in which the guarantees do not hold, such as the loss of most disks.
+    /// `docs/identity.md` lists them, under names that begin with `limit-`.
     pub fn limit(&self) -> Option<&'static str> {
         self.fired.keys().copied().find(|word| word.starts_with("limit-"))
     }
@@ -62,7 +72,7 @@ pub(crate) fn message_of(panic: &(dyn std::any::Any + Send)) -> String {
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
-    /// Runs up to that time. A panic of a member becomes a violation.
+    /// Runs the world until the simulator time `until`. A panic of a member becomes a violation.
     pub(crate) fn run_caught(&mut self, until: u64) -> Result<(), Violation> {
         catch_unwind(AssertUnwindSafe(|| self.run_until(until))).unwrap_or_else(|panic| {
             let what = format!("member {}: {}", self.current(), message_of(panic.as_ref()));
@@ -71,7 +81,8 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 }
 
-/// Makes this crate compile the world of `core`, which all other crates then share.
+/// Instantiates `run_world` for the production state machines in this crate, so that other crates
+/// link to this instance and do not compile their own.
 #[expect(dead_code, reason = "only its compilation matters")]
 static RUN_CORE: fn(Schedule, CoreFactory, AnyObserver<'_>, Wanted) -> Report<()> = run_world;
 
@@ -101,7 +112,7 @@ fn run_world<F: Factory>(
 /// The first difference between two runs of one plan.
 #[derive(Debug)]
 pub struct Divergence {
-    /// Range of steps.
+    /// The range of steps that was recorded and compared.
     pub steps: Range<u64>,
     /// The lines of the first step that differs, in both versions.
     pub versions: [Vec<String>; 2],
@@ -117,7 +128,7 @@ pub fn find_divergence<F: Factory, O: Observer>(
 }
 
 impl Schedule {
-    /// Runs it once. If a member panics, the run ends with a violation.
+    /// Runs the schedule once. If a member panics, the run ends with a violation.
     pub fn run<F: Factory, O: Observer>(
         self,
         factory: F,
@@ -130,19 +141,20 @@ impl Schedule {
         Report { violation, ended_at, recording, events, answered, fired, network, observer }
     }
 
-    /// Runs it twice more to find the first step that differs.
+    /// Runs the schedule twice more, and returns the first of `steps` in which the two runs differ.
+    /// `make` creates the factory and the observer for each run.
     pub fn find_divergence<F: Factory, O: Observer>(
         &self,
         steps: Range<u64>,
         mut make: impl FnMut() -> (F, O),
     ) -> Divergence {
         let wanted = Wanted { lines: 0, steps: steps.clone() };
-        let mut again = || {
+        let mut record_run = || {
             let (factory, observer) = make();
             self.clone().run(factory, observer, wanted.clone()).recording
         };
-        let first = again();
-        let second = again();
+        let first = record_run();
+        let second = record_run();
         let versions = match first.first_difference(&second) {
             Some((a, b)) => [a, b].map(|step| {
                 let lines = step.map(|step| step.lines.as_slice()).unwrap_or_default();

@@ -1,7 +1,8 @@
 //! A counter of a run's steps, which another thread can read.
 //!
-//! A run cannot notice a call that never returns. A program can: the counter stands still while the
-//! thread of the run uses the processor.
+//! A step is an event of the simulator, or an input or output of a state machine. A run cannot
+//! notice that it is stuck in a function that never returns. A watchdog thread can: the counter
+//! stands still while the thread of the run uses the processor.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ pub struct Steps(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// The worlds that exist: that of a run, and the copy of its cluster.
+    /// Number of simulations that exist: a run's own, and possibly one of a copy of its cluster.
     worlds: AtomicU64,
     number: AtomicU64,
     seed: AtomicU64,
@@ -32,13 +33,13 @@ struct Shared {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Step {
-    /// It rises with each step, also from one run to the next.
+    /// A counter that rises with each step, also from one run to the next.
     pub number: u64,
     /// The seed of the run.
     pub seed: u64,
     /// The simulator's time, in nanoseconds.
     pub at: u64,
-    /// The member that has a turn, if any.
+    /// The member whose state machine is running, if any.
     pub member: Option<MemberId>,
 }
 
@@ -57,7 +58,7 @@ impl Steps {
     }
 }
 
-/// The side of a run, which ends when this is dropped.
+/// The writing end of `Steps`. A run counts as under way until its counter is dropped.
 pub(crate) struct Counter(Arc<Shared>);
 
 impl Counter {
@@ -69,7 +70,7 @@ impl Counter {
         counter
     }
 
-    /// Begins an event, or the turn of a member other than 0.
+    /// Counts the start of an event (`member` is 0), or of a turn of a member's state machine.
     pub(crate) fn begin(&self, at: u64, member: MemberId) {
         self.0.at.store(at, Relaxed);
         self.0.member.store(member.get(), Relaxed);

@@ -1,5 +1,8 @@
 //! The trace: a hash that tells whether two runs are equal.
 //!
+//! A step is one pass of a member's state machine over its waiting inputs, with the resulting
+//! outputs.
+//!
 //! ```text
 //!   hash(n) = xxh3_128( hash(n-1) ++ time, member, state machine, inputs, outputs )
 //! ```
@@ -54,10 +57,11 @@ pub struct Trace {
     hash: u128,
     steps: u64,
     checkpoints: Vec<u128>,
-    form: Vec<u8>,
+    /// The bytes of the current step, which are hashed when it ends.
+    step_bytes: Vec<u8>,
     wanted: Wanted,
     lines: VecDeque<Line>,
-    open: Vec<Line>,
+    step_lines: Vec<Line>,
     recorded: Vec<Step>,
 }
 
@@ -69,23 +73,23 @@ impl Trace {
 
     /// Begins a step of a member's state machine (0 replica, 1 state), or of the simulator (2).
     pub fn begin(&mut self, at: u64, node: usize, machine: u8) {
-        self.form.clear();
-        self.form.extend_from_slice(&self.hash.to_le_bytes());
-        at.encode(&mut self.form);
-        node.encode(&mut self.form);
-        self.form.push(machine);
+        self.step_bytes.clear();
+        self.step_bytes.extend_from_slice(&self.hash.to_le_bytes());
+        at.encode(&mut self.step_bytes);
+        node.encode(&mut self.step_bytes);
+        self.step_bytes.push(machine);
     }
 
     /// Adds an input or output to the step.
     pub fn take(&mut self, what: &impl Canonical) {
-        what.encode(&mut self.form);
+        what.encode(&mut self.step_bytes);
     }
 
     /// Ends the step.
     pub fn end(&mut self) {
-        self.hash = xxh3_128(&self.form);
+        self.hash = xxh3_128(&self.step_bytes);
         if self.wanted.steps.contains(&self.steps) {
-            let lines = std::mem::take(&mut self.open);
+            let lines = std::mem::take(&mut self.step_lines);
             self.recorded.push(Step { number: self.steps, hash: self.hash, lines });
         }
         self.steps += 1;
@@ -102,7 +106,7 @@ impl Trace {
     /// Adds a line.
     pub fn note(&mut self, line: Line) {
         if self.wanted.steps.contains(&self.steps) {
-            self.open.push(line.clone());
+            self.step_lines.push(line.clone());
         }
         if self.wanted.lines > 0 {
             if self.lines.len() == self.wanted.lines {

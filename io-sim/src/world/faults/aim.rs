@@ -1,5 +1,9 @@
-//! Faults that strike a member at a moment of change. Faults at random times seldom do: such a
-//! moment lasts a millisecond.
+//! Aimed faults: faults that are triggered when a member reaches a critical moment, such as its
+//! election or the installation of a snapshot. Faults at random times seldom hit such a moment,
+//! because it lasts about a millisecond.
+//!
+//! Each `Setup::Aim` names a moment, a probability, the kind of fault (`way`), and the fault's
+//! longest duration in nanoseconds (`rest`).
 
 use quorate_core::ids::MemberId;
 use quorate_core::storage::EntryKind;
@@ -13,7 +17,7 @@ use crate::world::plan::numbers::AimedFault;
 use crate::world::rng::{Rng, per_mille};
 use crate::world::turns::PlannedCrash;
 
-/// Moments that are frequent enough to be drawn for any seed.
+/// Number of moments that any seed may draw: all before `NeedsRepair`, which is too rare.
 const MOMENTS: u64 = Moment::NeedsRepair as u64;
 /// A member loses power while it waits for its repair.
 pub(crate) const AT_REPAIR: Setup = Setup::Aim {
@@ -23,7 +27,7 @@ pub(crate) const AT_REPAIR: Setup = Setup::Aim {
     rest: 3 * SECOND,
 };
 
-/// The aimed faults of a seed: half of all have none.
+/// Draws the aimed faults of a seed. Half of all seeds have none.
 pub(crate) fn draw(rng: &mut Rng) -> Vec<Setup> {
     let count = *rng.pick(&[0, 0, 0, 1, 2, 4]);
     let aim = |_| Setup::Aim {
@@ -72,14 +76,16 @@ impl Moment {
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
-    /// Lets the faults strike that are aimed at this moment. It may be in the middle of a turn, so
-    /// they only take effect with the member's next step.
+    /// Injects the faults that are aimed at the moment `reached`. The member may be in the middle
+    /// of executing its outputs, so a crash is only planned here, and happens at a later output.
     pub(crate) fn aim(&mut self, member: MemberId, reached: Moment) {
         let Some(node) = self.machine_of(member).filter(|_| self.phase == Phase::Faults) else {
             return;
         };
-        for place in 0..self.setup.len() {
-            let Setup::Aim { moment, chance, way, rest } = self.setup[place] else { continue };
+        for setup_index in 0..self.setup.len() {
+            let Setup::Aim { moment, chance, way, rest } = self.setup[setup_index] else {
+                continue;
+            };
             if moment != reached as u64 || !self.aim_rng.hits(chance as u32) {
                 continue;
             }

@@ -1,6 +1,9 @@
-//! Refused connections, true and false, and two trials of a cluster that is at rest: leadership
-//! must reach the member with the highest priority, or the leader is killed and must be replaced in
-//! the time that the messages of one election take.
+//! Tests fast failover and leader priorities.
+//!
+//! Members are told that a peer refuses their connections, both when that peer has stopped and when
+//! it has not. At the end of a run, an idle cluster gets one of two trials. With priorities,
+//! leadership must reach the member with the highest one. Otherwise the leader is killed, and must
+//! be replaced in the time that the messages of one election take.
 
 use quorate_core::member::ReplicaInput;
 use quorate_core::time::Duration;
@@ -15,13 +18,15 @@ use crate::world::shell_observation::ShellObservation;
 /// Election timeouts until the preferred member leads: the longest probations of two members after
 /// a burst of failures. Each may also be as long as the run so far.
 const PREFERRED_ELECTIONS_MAX: u32 = 700;
-/// Heartbeat intervals that it costs if two candidates of a larger cluster split the pre-votes.
+/// Extra heartbeat intervals for a cluster of more than three members, in which two candidates may
+/// split the pre-votes.
 const SPLIT_TICKS: u32 = 4;
 
 /// The progress of the trials.
 #[derive(Debug, Default)]
 pub(crate) struct LeadershipTrials {
     has_killed: bool,
+    /// The time by which the preferred member must lead.
     preferred_by: Option<u64>,
 }
 
@@ -40,7 +45,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         (0..self.nodes.len()).for_each(|node| self.refuse(node, by));
     }
 
-    /// After half of all stops, the member's machine still answers.
+    /// After half of all stops, the member's machine is still up and refuses connections.
     pub(crate) fn refuse_after_stop(&mut self, node: usize) {
         if self.nodes[node].config.has_fast_failover && self.nodes[node].rng.one_in(2) {
             self.refuse_all(node);

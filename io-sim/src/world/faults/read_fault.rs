@@ -1,4 +1,5 @@
-//! A read of the store fails in the middle of a step of the state.
+//! Makes a read of the store fail while the core's `State` is handling an input or a timeout, or is
+//! producing an output. Such a call of the state is a "step".
 //!
 //! ```text
 //!   damage --> the store's next snapshots are wrapped --> some reads succeed --> one fails
@@ -32,7 +33,7 @@ struct FaultySnapshot {
 }
 
 impl ReadFault {
-    /// A fault that strikes after this many sound reads.
+    /// A fault that lets `reads` reads succeed, and fails the next one.
     pub(crate) fn after(reads: u64) -> Arc<Self> {
         Arc::new(Self { is_in_step: AtomicBool::new(false), reads_left: AtomicU64::new(reads + 1) })
     }
@@ -41,7 +42,7 @@ impl ReadFault {
         self.reads_left.load(Relaxed) == 0
     }
 
-    /// Puts the fault into the snapshot of a stored batch.
+    /// If `input` brings a new snapshot of the store, wraps it so that its reads may fail.
     pub(crate) fn wrap(self: &Arc<Self>, input: &mut StateInput) {
         if let StateInput::Stored { snapshot, .. } = input {
             let rows = Arc::clone(snapshot);
@@ -50,7 +51,7 @@ impl ReadFault {
         }
     }
 
-    /// Runs a step in which the fault may strike.
+    /// Runs a step, whose reads count towards the fault.
     pub(crate) fn during<T>(&self, step: impl FnOnce() -> T) -> T {
         self.is_in_step.store(true, Relaxed);
         let result = step();
@@ -59,8 +60,8 @@ impl ReadFault {
     }
 
     fn count_read(&self) -> Result<(), StorageFault> {
-        let counts = self.is_in_step.load(Relaxed) && !self.has_struck();
-        if counts && self.reads_left.fetch_sub(1, Relaxed) == 1 {
+        let is_counted = self.is_in_step.load(Relaxed) && !self.has_struck();
+        if is_counted && self.reads_left.fetch_sub(1, Relaxed) == 1 {
             return Err(StorageFault::damage(DAMAGE));
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Checks what machines tell an operator who runs `cluster status` or `cluster recover`.
 //!
 //! A recovery can lose acknowledged writes, so a majority that is only silent must never be called
-//! lost. The questions change no machine.
+//! lost. Asking for the status has no effect on a machine.
 
 use quorate_core::lifecycle::recovery::Force;
 use quorate_proto::etcdserverpb::{QuorateClusterMember, QuorateClusterStatus};
@@ -48,7 +48,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             return Ok(());
         }
         // This is the only rule for a machine that is no member, because it lists no voters.
-        if (0..self.nodes.len()).all(|machine| self.is_unchanged(machine)) {
+        if (0..self.nodes.len()).all(|machine| self.has_first_disk_and_address(machine)) {
             return Err("reports a lost majority, but no machine has lost its disk or moved");
         }
         let voters = status.members.iter().filter(|member| member.role == "voter");
@@ -60,18 +60,19 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     /// Whether a machine has its first disk and its first address.
-    fn is_unchanged(&self, node: usize) -> bool {
+    fn has_first_disk_and_address(&self, node: usize) -> bool {
         let has_moved = self.join.as_ref().is_some_and(|join| join.machines[node].has_moved);
         !has_moved && !self.nodes[node].has_lost_disk
     }
 
-    /// Whether a member's data has been at its address so long that no older answer is left.
+    /// Whether a member has had its data at its address for so long that no machine can still rely
+    /// on an answer from before that.
     fn is_in_place(&self, member: &QuorateClusterMember) -> bool {
         let Some(node) = member.peer_urls.first().and_then(|url| self.machine_with(url)) else {
             return false;
         };
         let since = self.now().saturating_sub(3 * ANSWER_MAX);
-        self.is_unchanged(node)
+        self.has_first_disk_and_address(node)
             && self.nodes[node].config.member.get() == member.id
             && self.nodes[node].begun_at.is_some_and(|at| at < since)
     }

@@ -1,5 +1,8 @@
 //! The network: loses, delays, duplicates and misdelivers messages.
 //!
+//! To "cut" a link is to lose all its messages for a time, and to "clog" it is to hold them back.
+//! Times are in nanoseconds.
+//!
 //! Links are one-way. Each pair of members has one in each direction, and so has each client with
 //! each member: a request may arrive and its answer be lost.
 //!
@@ -96,14 +99,14 @@ impl Network {
     pub fn new(seed: u64, members: usize, clients: usize, fault_profile: FaultProfile) -> Self {
         let total = members * members + 2 * members * clients;
         let mut topology = Rng::new(seed, Purpose::Topology, 0);
-        let link = |place: usize| {
-            let base = if place < members * members {
+        let link = |link_index: usize| {
+            let base = if link_index < members * members {
                 fault_profile.peer_us
             } else {
                 fault_profile.client_us
             };
             Link {
-                rng: Rng::new(seed, Purpose::Link, place as u64),
+                rng: Rng::new(seed, Purpose::Link, link_index as u64),
                 base_ns: base * MICROSECOND * topology.between(50, 200) / 100 + MICROSECOND,
                 last: [0; 3],
                 cut_until: 0,
@@ -117,7 +120,7 @@ impl Network {
         Self { members, links, fault_profile, counts: Counts::default() }
     }
 
-    fn place(&self, from: Place, to: Place) -> usize {
+    fn link_index(&self, from: Place, to: Place) -> usize {
         let m = self.members;
         match (from, to) {
             (Place::Member(a), Place::Member(b)) => a * m + b,
@@ -130,8 +133,8 @@ impl Network {
     /// Sends a message of a class (0, 1 or 2).
     pub fn send(&mut self, now: u64, from: Place, to: Place, class: usize) -> Fate {
         let fault_profile = self.fault_profile;
-        let place = self.place(from, to);
-        let link = &mut self.links[place];
+        let link_index = self.link_index(from, to);
+        let link = &mut self.links[link_index];
         let counts = &mut self.counts;
         counts.sent += 1;
         let (neighbour, drop) = match (from, to) {
@@ -139,7 +142,7 @@ impl Network {
             (_, Place::Client(_)) => (None, fault_profile.reply_lost),
             (_, Place::Member(to)) => (Some((to + 1) % self.members), fault_profile.drop),
         };
-        let between = neighbour.is_some();
+        let is_between_members = neighbour.is_some();
         if link.rng.hits(fault_profile.reset as u32) {
             counts.resets += 1;
             link.reset();
@@ -149,25 +152,26 @@ impl Network {
             counts.lost += 1;
             return Fate::Lost;
         }
-        let mut rest = link.base_ns + link.base_ns * link.rng.pick(&JITTER_PERCENT) / 100;
+        let mut delay = link.base_ns + link.base_ns * link.rng.pick(&JITTER_PERCENT) / 100;
         if link.rng.hits(fault_profile.slow as u32) {
             counts.slowed += 1;
-            rest *= 100;
+            delay *= 100;
         }
-        let mut at = now.max(link.clogged_until) + rest;
-        if between && link.rng.hits(fault_profile.reorder as u32) {
+        let mut at = now.max(link.clogged_until) + delay;
+        if is_between_members && link.rng.hits(fault_profile.reorder as u32) {
             counts.reordered += 1;
         } else {
             at = at.max(link.last[class] + 1);
             link.last[class] = at;
         }
-        let again = (between && link.rng.hits(fault_profile.duplicate as u32)).then(|| {
-            counts.duplicated += 1;
-            at + link.rng.below(100 * link.base_ns)
-        });
-        let is_hit = between && link.rng.hits(fault_profile.misdeliver as u32);
+        let again =
+            (is_between_members && link.rng.hits(fault_profile.duplicate as u32)).then(|| {
+                counts.duplicated += 1;
+                at + link.rng.below(100 * link.base_ns)
+            });
+        let is_misdelivered = is_between_members && link.rng.hits(fault_profile.misdeliver as u32);
         let misrouted = link.misrouted.filter(|(_, until)| now < *until).map(|(at, _)| at);
-        let astray = misrouted.or(neighbour.filter(|_| is_hit));
+        let astray = misrouted.or(neighbour.filter(|_| is_misdelivered));
         counts.astray += u64::from(astray.is_some());
         link.under_way += 1 + u32::from(again.is_some());
         Fate::Arrives { at, again, connection: link.connection, astray }
@@ -176,8 +180,8 @@ impl Network {
     /// A message sent over `connection` arrives. Returns false if that connection broke in the
     /// meantime.
     pub fn arrive(&mut self, from: Place, to: Place, connection: u32) -> bool {
-        let place = self.place(from, to);
-        let link = &mut self.links[place];
+        let link_index = self.link_index(from, to);
+        let link = &mut self.links[link_index];
         if link.connection != connection {
             self.counts.lost += 1;
             return false;
@@ -188,53 +192,53 @@ impl Network {
 
     /// The usual time that a message takes on a link.
     pub(crate) fn latency(&self, from: Place, to: Place) -> u64 {
-        self.links[self.place(from, to)].base_ns
+        self.links[self.link_index(from, to)].base_ns
     }
 
     /// Whether a message sent now would be lost.
     pub fn is_cut(&self, now: u64, from: Place, to: Place) -> bool {
-        self.links[self.place(from, to)].cut_until > now
+        self.links[self.link_index(from, to)].cut_until > now
     }
 
     /// Loses every message sent before `until`.
     pub fn cut(&mut self, from: Place, to: Place, until: u64) {
-        let place = self.place(from, to);
-        let link = &mut self.links[place];
+        let link_index = self.link_index(from, to);
+        let link = &mut self.links[link_index];
         link.cut_until = link.cut_until.max(until);
     }
 
     /// Delivers every message sent before `until` to the member `at`.
     pub fn misroute(&mut self, from: Place, to: Place, at: usize, until: u64) {
-        let place = self.place(from, to);
-        self.links[place].misrouted = Some((at, until));
+        let link_index = self.link_index(from, to);
+        self.links[link_index].misrouted = Some((at, until));
     }
 
     /// Delays all messages sent from now on until `until`.
     pub fn clog(&mut self, from: Place, to: Place, until: u64) {
-        let place = self.place(from, to);
-        let link = &mut self.links[place];
+        let link_index = self.link_index(from, to);
+        let link = &mut self.links[link_index];
         link.clogged_until = link.clogged_until.max(until);
     }
 
     /// Breaks the connection: loses all messages on the way.
     pub fn reset(&mut self, from: Place, to: Place) {
-        let place = self.place(from, to);
+        let link_index = self.link_index(from, to);
         self.counts.resets += 1;
-        self.links[place].reset();
+        self.links[link_index].reset();
     }
 
     /// Ends all faults of a link and opens a new connection, so that delayed messages block
     /// nothing.
     pub fn heal(&mut self, from: Place, to: Place) {
-        let place = self.place(from, to);
-        let link = &mut self.links[place];
+        let link_index = self.link_index(from, to);
+        let link = &mut self.links[link_index];
         link.cut_until = 0;
         link.clogged_until = 0;
         link.misrouted = None;
         link.reset();
     }
 
-    /// Ends all random losses, duplicates and delays.
+    /// Ends all random losses, duplicates and delays, and keeps only the base latencies.
     pub fn calm_down(&mut self) {
         let FaultProfile { peer_us, client_us, .. } = self.fault_profile;
         self.fault_profile = FaultProfile { peer_us, client_us, ..FaultProfile::default() };

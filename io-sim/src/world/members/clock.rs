@@ -13,7 +13,9 @@ const MILLION: u128 = 1_000_000;
 /// A member's clock.
 #[derive(Clone, Debug)]
 pub struct Clock {
+    /// The simulator time of the last change to the clock.
     since: u64,
+    /// The time that the clock showed at `since`.
     origin: u64,
     /// Drift in parts per million; positive is fast.
     drift_ppm: i32,

@@ -1,7 +1,7 @@
 //! What members learn about their machines: the size of the store, free space, and free memory.
 //!
-//! The shell of a real member measures these. Here they follow from the store's content and from
-//! the plan's faults.
+//! A real server measures these. Here they follow from the store's content and from the injected
+//! faults. `node` is the index of a machine, and `rest` is the duration of a fault in nanoseconds.
 
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ use crate::world::queue::Class;
 use crate::world::rng::{Purpose, Rng};
 
 impl<F: Factory, O: Observer> World<F, O> {
-    /// Applies a fault to a running member. Returns false if it is down.
+    /// Applies a fault to a running member. Returns false if the member is down, or if the fault is
+    /// of another kind.
     pub(crate) fn change_conditions(&mut self, node: usize, fault: Fault) -> bool {
         if !self.nodes[node].is_up() {
             return false;
@@ -56,18 +57,21 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.report_size(node);
     }
 
-    /// Whether other programs compete for the disks: from the first full one until faults end.
+    /// Whether other programs compete for disk space. They do from the first `fill-disk` fault
+    /// until the faults end.
     fn is_space_contended(&self) -> bool {
         self.phase == Phase::Faults && self.fired.contains_key("fill-disk")
     }
 
-    /// Writes as much as a store of `bytes` has. Returns false if the member's budget refuses.
+    /// Simulates the disk writes of `work` on a store of size `bytes`. Returns false if the
+    /// member's disk budget refuses them.
     pub(crate) fn write_work(&mut self, node: usize, work: Work, bytes: u64) -> bool {
         let now = self.now();
-        // A stream of its own, so that the draws change nothing else.
-        let place = now << 8 | (node as u64) << 4 | work as u64;
+        // A separate stream of random numbers, so that these draws do not affect the rest of the
+        // run.
+        let rng_stream = now << 8 | (node as u64) << 4 | work as u64;
         let others =
-            self.is_space_contended().then(|| Rng::new(self.plan.seed, Purpose::Disk, place));
+            self.is_space_contended().then(|| Rng::new(self.plan.seed, Purpose::Disk, rng_stream));
         let written = self.nodes[node].space.write(Time(now), work, bytes, others);
         if written == Ok(false) {
             self.note(Some(node), || format!("no space for {work:?}"));

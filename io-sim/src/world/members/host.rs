@@ -1,4 +1,8 @@
 //! A machine's flags, addresses and small files, and the `Lifecycle` of its process.
+//!
+//! `Lifecycle` is the core's state machine that decides which member a process is, and which peers
+//! it accepts. Peers "greet" when they connect: they state their IDs, URLs and history, that is,
+//! which founding or restore their data stems from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,13 +25,14 @@ pub(crate) struct Files {
     pub(crate) is_first_log: bool,
     pub(crate) identity: Option<Identity>,
     pub(crate) former: Option<FormerCluster>,
-    /// The advice of a run that has met another history.
+    /// The advice for the operator that a process has left after meeting a peer of another history.
     pub(crate) marker: Option<String>,
-    /// Whether a supervisor has started the member again after it had stopped for that.
+    /// Whether a supervisor has started the member again after it had stopped with a `marker`.
     pub(crate) was_restarted: bool,
     /// The first revision of a cluster that this machine has restored from the backup.
     pub(crate) restored_revision: Option<i64>,
-    /// When the log was created. No member knows it: it tells the oracles one disk from another.
+    /// When the log was created. Members do not see this time; the oracles use it to tell disks
+    /// apart.
     pub(crate) created_at: u64,
     /// For each member whose messages were taken here: `created_at` of the first sender.
     pub(crate) senders: BTreeMap<MemberId, u64>,
@@ -55,9 +60,10 @@ pub(crate) struct Host {
     pub(crate) greeted: BTreeSet<usize>,
     /// The members of which a peer has told this process that it knows another disk.
     pub(crate) told_of: BTreeSet<MemberId>,
-    /// The instant of the next turn that is on its way; 0 if none is.
+    /// The time for which the next timer of the `Lifecycle` is scheduled; 0 if none is.
     pub(crate) armed: u64,
-    /// It grows with each end and each decision. Answers reach no later run.
+    /// Incremented whenever the process closes its connections: when it ends, and when it has
+    /// decided which member it is. Answers to an earlier `run` are dropped.
     pub(crate) run: u64,
     pub(crate) spin: BusyLoopDetector,
 }

@@ -1,4 +1,9 @@
 //! Drives the core's [`Lifecycle`] of each process, as production does.
+//!
+//! That state machine decides which member a starting process is, and which peers it accepts.
+//! `node` is the index of a machine. A view is the immutable picture of keys and status that a
+//! member publishes. A history is everything that one cluster has committed since its founding or
+//! restore. An impostor is a process that wrongly claims to be a member of the cluster under test.
 
 use std::sync::Arc;
 
@@ -24,7 +29,7 @@ use crate::world::rng::{Purpose, Rng};
 pub(crate) const RESTART: u64 = 200 * MILLISECOND;
 
 impl<F: Factory, O: Observer> World<F, O> {
-    /// Starts a process. One that has no entries decides first what it becomes.
+    /// Starts a process. A process with an empty log must first decide which member it is.
     pub(crate) fn start(&mut self, node: usize) {
         let member = &self.nodes[node];
         let now = self.now();
@@ -34,7 +39,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         self.put_old_copy_back(node);
         let is_mounted = self.is_log_mounted(node);
-        match self.look_at_directory(node).check() {
+        match self.directory_contents(node).check() {
             Ok(()) => {}
             Err(Refusal::StoreWithoutLog) => return self.start_after(node, RESTART),
             Err(Refusal::OtherHistory(_)) => return self.move_directory_away(node),
@@ -42,8 +47,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let settings = self.join_settings(node);
         let member = &mut self.nodes[node];
         member.host.has_other_list = member.host.impostor == Some(Impostor::Successor);
-        let place = (node as u64 + 1) << 32 | member.host.run;
-        let seed = Rng::new(self.plan.seed, Purpose::Operator, place).bits();
+        let rng_stream = (node as u64 + 1) << 32 | member.host.run;
+        let seed = Rng::new(self.plan.seed, Purpose::Operator, rng_stream).bits();
         let mut lifecycle = Lifecycle::new(settings, member.host.files.identity.clone(), seed);
         if is_mounted && !member.is_blank() {
             member.host.lifecycle = Some(lifecycle);
@@ -67,7 +72,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.nodes[node].host.log_mounted_at <= self.now()
     }
 
-    fn look_at_directory(&self, node: usize) -> Contents {
+    fn directory_contents(&self, node: usize) -> Contents {
         let Node { host, disk, .. } = &self.nodes[node];
         Contents {
             has_log: host.files.has_log && self.is_log_mounted(node),
@@ -190,8 +195,9 @@ impl<F: Factory, O: Observer> World<F, O> {
                 self.check_founding(node, &decision);
                 self.create_log(node, decision);
             }
-            // An outdated answer may list the member that had this URL before. That one is told of
-            // its removal, and its operator starts it on an empty disk again.
+            // An outdated answer may list the member that had this URL before. A process that
+            // started as that member would be told of its removal, and its operator would restart
+            // it on an empty disk.
             outcome => {
                 let member = &mut self.nodes[node];
                 member.host.end();
@@ -266,7 +272,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let now = member.clock.local(self.queue.now());
         let listed = if known.is_empty() { &member.host.flags.peers } else { &known };
         let opened = Opened::of(&member.config, log, member.restored_history(), listed.clone());
-        // A first view replaces them. Not all builds publish views.
+        // These peers are used until the member publishes its first view, which the toy state
+        // machines never do.
         let first = if known.is_empty() { &member.config.bootstrap } else { &known };
         let Some(lifecycle) = &mut member.host.lifecycle else { return };
         lifecycle.open(opened, log, first, now);
@@ -297,7 +304,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// A member's view has other members, or another history.
+    /// Called when the member list or the history in a member's view has changed.
     pub(crate) fn follow_view(&mut self, node: usize) {
         self.follow_routes(node);
         self.queue.push(self.now(), Class::Machine, Event::Lifecycle(node));

@@ -1,5 +1,9 @@
 //! The turns of a member's two state machines.
 //!
+//! The two are the replica (consensus) and the state (everything that entries mean). In a turn, a
+//! state machine is fed its waiting inputs, and then drained: all its outputs are taken and
+//! executed. `node` is the index of a machine; `tell_shell` reports an event to the oracles.
+//!
 //! ```text
 //!   inbox --> inputs, and the timer --> outputs, one by one --> checks --> next turn, next timer
 //! ```
@@ -32,7 +36,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let inbox = &mut self.nodes[node].replica_inbox;
         if has_room(inbox.ready(), &arrival.input) {
             let held_until = inbox.push(arrival, &mut self.orders[node]);
-            self.follow_inbox(node, Part::Replica, held_until);
+            self.schedule_for_inbox(node, Part::Replica, held_until);
         }
     }
 
@@ -40,24 +44,24 @@ impl<F: Factory, O: Observer> World<F, O> {
     pub(crate) fn give_state(&mut self, node: usize, input: StateInput) {
         let arrival = self.arrival(input);
         let held_until = self.nodes[node].state_inbox.push(arrival, &mut self.orders[node]);
-        self.follow_inbox(node, Part::State, held_until);
+        self.schedule_for_inbox(node, Part::State, held_until);
     }
 
     fn arrival<I>(&self, input: I) -> Arrival<I> {
         Arrival { input, at: self.now(), depth: self.queue.depth }
     }
 
-    /// Gives a state machine the held inputs whose time is over.
+    /// Releases the delayed inputs of a state machine whose delay has ended.
     pub(crate) fn release_inputs(&mut self, node: usize, part: Part) {
         match part {
             Part::Replica => self.nodes[node].replica_inbox.release_due(self.queue.now()),
             Part::State => self.nodes[node].state_inbox.release_due(self.queue.now()),
         }
-        self.follow_inbox(node, part, None);
+        self.schedule_for_inbox(node, part, None);
     }
 
     /// Schedules a turn if inputs are ready, and the end of a hold that has begun.
-    fn follow_inbox(&mut self, node: usize, part: Part, held_until: Option<u64>) {
+    fn schedule_for_inbox(&mut self, node: usize, part: Part, held_until: Option<u64>) {
         if let Some(at) = held_until {
             self.note_step(node, part, at);
             self.queue.push(at, Class::Machine, Event::Release(node, self.nodes[node].boot, part));
@@ -122,12 +126,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         let last_at = std::mem::replace(&mut member.turns[part as usize].last_at, now);
         member.turns[part as usize].first_clock = None;
         let mut at = last_at.max(now.saturating_sub(duration));
-        let mut has_timed = false;
+        let mut has_handled_timeout = false;
         self.queue.depth = 0;
         for fed in 0..=inputs {
             if timeout_after == Some(fed) {
                 self.feed_timeout(node, part, self.nodes[node].clock.local(at));
-                has_timed = at == now;
+                has_handled_timeout = at == now;
             }
             match part {
                 _ if fed == inputs => {}
@@ -136,7 +140,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
         }
         let local = self.nodes[node].clock.local(now);
-        if !has_timed && self.nodes[node].timer(part).is_some_and(|wake| wake.at <= local) {
+        if !has_handled_timeout && self.nodes[node].timer(part).is_some_and(|wake| wake.at <= local)
+        {
             self.feed_timeout(node, part, local);
         }
     }
@@ -206,6 +211,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn feed_timeout(&mut self, node: usize, part: Part, local: Time) {
         self.nodes[node].turns[part as usize].first_clock.get_or_insert(local);
         let Some(state_machines) = &mut self.nodes[node].state_machines else { return };
+        // This byte stands for a timeout in the trace.
         self.trace.take(&u8::MAX);
         match part {
             Part::Replica => state_machines.replica.handle_timeout(local),
@@ -239,7 +245,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// Does something with the replay of a member's recording, if it has one.
+    /// Runs `work` on the replay of a member's recording, if there is one. An error is a violation.
     fn replay(&mut self, node: usize, work: impl FnOnce(&mut Replay<F>) -> Result<(), String>) {
         let state_machines = self.nodes[node].state_machines.as_mut();
         if let Some(Err(what)) = state_machines.and_then(|it| it.replay.as_mut()).map(work) {
@@ -255,7 +261,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.trace.take(&output);
             self.note(Some(node), || output.describe());
             let is_optional = matches!(output, ReplicaOutput::Note(_));
-            if !self.goes_on(node, Part::Replica, is_optional) {
+            if !self.may_execute_output(node, Part::Replica, is_optional) {
                 return;
             }
             self.execute_replica(node, output);
@@ -271,7 +277,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.trace.take(&output);
             self.note(Some(node), || output.describe());
             let is_optional = matches!(output, StateOutput::Note(_) | StateOutput::Backup { .. });
-            if !self.goes_on(node, Part::State, is_optional) {
+            if !self.may_execute_output(node, Part::State, is_optional) {
                 return;
             }
             self.execute_state(node, output);
@@ -284,9 +290,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// Whether an output is executed: false if the member crashes now, or if its drain has no end.
-    /// A planned crash comes at the same output with and without those that are optional.
-    fn goes_on(&mut self, node: usize, part: Part, is_optional: bool) -> bool {
+    /// Counts an output, and returns false if the member crashes before it, or if the state machine
+    /// produces outputs without end. Optional outputs do not count towards a planned crash, so that
+    /// the crash comes at the same place with and without them.
+    fn may_execute_output(&mut self, node: usize, part: Part, is_optional: bool) -> bool {
         self.steps.count();
         self.message_storm.outputs += 1;
         let planned = self.nodes[node].planned_crash.as_mut().filter(|_| !is_optional);
@@ -305,16 +312,16 @@ impl<F: Factory, O: Observer> World<F, O> {
         let Some(state_machines) = &member.state_machines else { return };
         let turn = &mut member.turns[part as usize];
         turn.is_running = false;
-        let how = turn.spin.end_turn(member.clock.local(now), timer, work);
+        let busy_loop = turn.spin.end_turn(member.clock.local(now), timer, work);
         let message_storm = self.message_storm.check(self.queue.depth, self.plan.machines());
-        if let Some(how) = how.as_deref().or(message_storm) {
-            return self.report_busy_loop(node, part.name(), how);
+        if let Some(busy_loop) = busy_loop.as_deref().or(message_storm) {
+            return self.report_busy_loop(node, part.name(), busy_loop);
         }
         match part {
             Part::Replica => self.factory.check_replica(&state_machines.replica),
             Part::State => self.factory.check_state(&state_machines.state),
         }
-        self.follow_inbox(node, part, None);
+        self.schedule_for_inbox(node, part, None);
         let Some(timer) = timer else { return };
         let member = &mut self.nodes[node];
         let at = member.clock.world(timer.at).max(now + 1);

@@ -5,9 +5,10 @@
 //!                                        ^ power may go between any two outputs
 //! ```
 //!
-//! A state machine takes in what has gathered since its last turn, then its outputs are executed
-//! one by one. How long a turn takes, and so how much gathers, is drawn; a lag of applying or a
-//! pause is nothing but a very long turn.
+//! The two state machines are the replica (consensus) and the state (everything that entries mean).
+//! In a turn, a state machine takes the inputs that have arrived since its last turn, then its
+//! outputs are executed one by one. The duration of a turn is random; slow applying and a pause are
+//! simulated as very long turns. "This run" is the time since the member's last start.
 
 #[allow(deprecated)]
 pub use crate::released::Build;
@@ -74,11 +75,11 @@ pub(crate) struct Turn {
     pub(crate) is_due: bool,
     /// The next turn cannot begin before this time.
     pub(crate) busy_until: u64,
-    /// The world's instant of the earliest timer under way; 0 if none is.
+    /// Simulator time of the earliest scheduled timer; 0 if there is none.
     pub(crate) armed: u64,
-    /// The state machine is being fed or drained.
+    /// Whether the state machine is in a turn, taking inputs or giving outputs.
     pub(crate) is_running: bool,
-    /// The world's instant of the last turn.
+    /// Simulator time of the last turn.
     pub(crate) last_at: u64,
     /// For a replica, the first time that it was given in that turn.
     pub(crate) first_clock: Option<Time>,
@@ -110,6 +111,8 @@ pub(crate) struct StateMachines<F: Factory> {
 pub(crate) struct Node<F: Factory> {
     pub(crate) config: Config,
     pub(crate) state_machines: Option<StateMachines<F>>,
+    /// Number of times that the member has stopped. Events carry it, so that those from before a
+    /// restart can be dropped.
     pub(crate) boot: u64,
     pub(crate) clock: Clock,
     pub(crate) disk: Disk,
@@ -129,8 +132,8 @@ pub(crate) struct Node<F: Factory> {
     pub(crate) awaits_next: Option<String>,
     /// The URL of the last member on this machine, until another gets it.
     pub(crate) former_url: Option<String>,
-    /// The members it has been.
-    been: BTreeSet<MemberId>,
+    /// The IDs of all members that this machine has run.
+    member_ids: BTreeSet<MemberId>,
     pub(crate) role: Role,
     pub(crate) applied: AppliedState,
     /// The last entry it acknowledged to a leader since it has this disk.
@@ -147,18 +150,20 @@ pub(crate) struct Node<F: Factory> {
     pub(crate) old_copy: Option<OldCopy>,
     /// Whether the log begins with entries of etcd members; `None` before its first entry.
     log_is_from_etcd: Option<bool>,
-    /// The members it showed last, in any run since it has this disk.
+    /// The member list that it published last, in any run since it has this disk.
     pub(crate) known: Arc<[pb::Member]>,
-    /// Since when it has shown them in this run.
+    /// Since when it has published the list `known` in this run.
     pub(crate) known_since: u64,
     /// When this disk first showed a cluster that has had a leader.
     pub(crate) begun_at: Option<u64>,
     /// Whether messages that it sent before it stopped still arrive.
     pub(crate) is_heard: bool,
+    /// The last immutable picture of its keys and status that the state has published.
     pub(crate) view: Option<View>,
     /// Which calls of this run are in which proposals.
     pub(crate) proposals: Proposals,
-    /// Frames passed on and not yet credited, by stream: to quick clients, to slow ones.
+    /// For each watch stream, the number of responses that were passed on and not yet confirmed to
+    /// the state. Index 0 has the streams of quick clients, index 1 those of slow ones.
     pub(crate) credit: [Vec<(u64, usize)>; 2],
     /// Its state machine for backups, while it runs.
     pub(crate) backup: Option<RunningBackup>,
@@ -173,8 +178,8 @@ pub(crate) struct Node<F: Factory> {
     /// A read of its state that will fail, or has failed; until the repair.
     pub(crate) read_fault: Option<Arc<ReadFault>>,
     pub(crate) conf_state_index: ConfStateIndex,
-    /// Entries after this one count towards the next cut of its log. `None` once it has taken a
-    /// snapshot in this run: the receiver may have held its last cut back.
+    /// Entries after this one count towards the next compaction ("cut") of its log. `None` once it
+    /// has taken a snapshot in this run: the receiver may have held its last cut back.
     pub(crate) cuts_log_from: Option<LogIndex>,
 }
 
@@ -182,7 +187,7 @@ impl<F: Factory> Node<F> {
     /// A member that was never started.
     pub(crate) fn new(config: Config, clock: Clock, disk: Disk, rng: Rng) -> Self {
         let host = Host::new(&config);
-        let been = BTreeSet::from([config.member]);
+        let member_ids = BTreeSet::from([config.member]);
         Self {
             config,
             state_machines: None,
@@ -201,7 +206,7 @@ impl<F: Factory> Node<F> {
             awaits: None,
             awaits_next: None,
             former_url: None,
-            been,
+            member_ids,
             role: Role::default(),
             applied: AppliedState::default(),
             acknowledged: LogIndex(0),
@@ -242,17 +247,17 @@ impl<F: Factory> Node<F> {
         self.id() != MemberId(0)
     }
 
-    /// Whether it may join.
+    /// Whether the machine is unused, so that a new member may join on it.
     pub(crate) fn is_free(&self) -> bool {
         self.config.member == MemberId(0) && self.awaits.is_none()
     }
 
     /// Whether it is, or was, that member.
     pub(crate) fn has_been(&self, id: MemberId) -> bool {
-        self.been.contains(&id)
+        self.member_ids.contains(&id)
     }
 
-    /// The list shows a member at that URL, which is this machine's.
+    /// Notes that the member list has the member `id` at `url`, which leads to this machine.
     pub(crate) fn expect(&mut self, id: MemberId, url: &str) {
         if self.has_been(id) {
             return;
@@ -264,7 +269,7 @@ impl<F: Factory> Node<F> {
         }
     }
 
-    /// From now on it is that member, and has yet to learn everything.
+    /// Configures the machine as the new member `id`, which joins `members` without data.
     pub(crate) fn become_member(&mut self, id: MemberId, members: &[pb::Member]) {
         let name = format!("m{}", id.get() % WIDE_IDS);
         let peer = |member: &pb::Member| Peer {
@@ -277,7 +282,7 @@ impl<F: Factory> Node<F> {
         flags.peers = members.iter().map(peer).collect();
         flags.is_new = false;
         self.host.urls = self.awaits.take().into_iter().collect();
-        self.been.insert(id);
+        self.member_ids.insert(id);
         self.config.member = id;
         self.config.client_urls = vec![format!("http://{name}:2379")];
         self.config.name = name;
@@ -285,7 +290,7 @@ impl<F: Factory> Node<F> {
         self.has_lost_disk = false;
     }
 
-    /// The disk is lost, and with it who it was. It does not run.
+    /// Empties the disk of a stopped machine, which also ceases to be a member.
     pub(crate) fn wipe(&mut self) {
         self.config.member = MemberId(0);
         self.awaits = self.awaits_next.take();
@@ -293,7 +298,7 @@ impl<F: Factory> Node<F> {
         self.empty_disk();
     }
 
-    /// The disk is lost, and the member gets an empty one. It does not run.
+    /// Gives a stopped member an empty disk. The member keeps its ID.
     pub(crate) fn replace_disk(&mut self) {
         self.has_lost_disk = true;
         self.empty_disk();
@@ -323,7 +328,7 @@ impl<F: Factory> Node<F> {
         let Self { config, clock, disk, host, .. } = original;
         self.config = config.clone();
         self.clock = clock.clone();
-        // The number of a start decides about its release.
+        // Which release a member runs depends on `boot`.
         self.boot = original.boot;
         self.is_lost = original.is_lost;
         self.host.flags = host.flags.clone();
@@ -470,8 +475,8 @@ impl<F: Factory> Node<F> {
     }
 
     /// A store from which rows are missing is set aside, as production does: another is filled from
-    /// the log, if that goes back to the beginning, or by a snapshot from the leader. Refused where
-    /// there is neither.
+    /// the log, if that goes back to the beginning, or by a snapshot from the leader. Fails with
+    /// `found` if neither is possible.
     fn replace_store(&mut self, found: StorageFault) -> Result<(), StorageFault> {
         let metadata = self.disk.log.beginning();
         let record = |peer: &Peer| MemberRecord {
@@ -492,7 +497,7 @@ impl<F: Factory> Node<F> {
         Ok(())
     }
 
-    /// Power is gone: memory is lost, and what the disk may lose.
+    /// Simulates a power failure: all memory is lost, and possibly unsynced data on the disk.
     pub(crate) fn lose_power(&mut self) {
         self.state_machines = None;
         self.backup = None;

@@ -1,4 +1,8 @@
-//! The freedoms that the contract of a [`Machine`](quorate_core::Machine) leaves to a shell.
+//! Varies the order and timing of inputs, as far as the contract of a
+//! [`Machine`](quorate_core::Machine) allows.
+//!
+//! A shell is the code that feeds a state machine and executes its outputs. A turn is one pass of
+//! its loop: it feeds the waiting inputs, then drains (takes) all outputs.
 //!
 //! Without [`Setup::Reorder`] a state machine takes its inputs in the order of their arrival, then
 //! its timer if that is due, all at one time. With it, the shell now and then departs from that
@@ -28,8 +32,8 @@ use crate::world::rng::{Purpose, Rng};
 pub(crate) const SHORT_DELAY: u64 = MILLISECOND;
 /// Maximum number of inputs in a turn of production's loops.
 const LARGE_TURN: usize = 1_024;
-/// The first place of this module's random numbers; machines have the places below.
-const PLACE: u64 = 1 << 40;
+/// Offset of this module's random number streams. The machines use the streams below it.
+const RNG_STREAM_OFFSET: u64 = 1 << 40;
 
 /// The choices of one machine's shell.
 pub(crate) struct ShellChoices {
@@ -39,12 +43,12 @@ pub(crate) struct ShellChoices {
     /// The longest delay of an input.
     delay_max: u64,
     /// When faults end.
-    healing: u64,
+    faults_end_at: u64,
 }
 
 /// How the shell runs one turn of a state machine.
 pub(crate) struct TurnPlan {
-    /// Number of inputs that it takes.
+    /// Number of inputs that the state machine takes.
     pub(crate) inputs: usize,
     /// Number of inputs after which `handle_timeout` is called, whether or not a timer is due.
     pub(crate) timeout_after: Option<usize>,
@@ -59,8 +63,8 @@ impl ShellChoices {
             _ => None,
         });
         let (chance, delay_max) = freedom.unwrap_or_default();
-        let rng = Rng::new(plan.seed, Purpose::Step, PLACE + 1 + node as u64);
-        Self { rng, chance, delay_max, healing: plan.healing() }
+        let rng = Rng::new(plan.seed, Purpose::Step, RNG_STREAM_OFFSET + 1 + node as u64);
+        Self { rng, chance, delay_max, faults_end_at: plan.healing() }
     }
 
     /// Whether the shell always keeps the usual order.
@@ -75,17 +79,17 @@ impl ShellChoices {
 
     /// The end of a delay that begins at `from`, and would last for `delay`.
     pub(crate) fn end_of(&self, from: u64, delay: u64) -> u64 {
-        from.saturating_add(delay).min(self.healing.max(from.saturating_add(SHORT_DELAY)))
+        from.saturating_add(delay).min(self.faults_end_at.max(from.saturating_add(SHORT_DELAY)))
     }
 
-    /// The time of something that is due `at`: now and then it is up to `longest` late.
+    /// Returns `at`, or now and then a time up to `longest` after it.
     pub(crate) fn delay(&mut self, at: u64, longest: u64) -> u64 {
         let delay = if self.departs() { self.rng.below(longest) } else { 0 };
         self.end_of(at, delay)
     }
 
-    /// The time until which an input is held back, if it is. Long delays of frequent inputs would
-    /// only stop the member, so they begin at rare ones.
+    /// The time until which an input is held back, if it is. Only rare inputs get long delays,
+    /// because long delays of frequent inputs would merely stall the member.
     pub(crate) fn hold(&mut self, now: u64, is_rare: bool) -> Option<u64> {
         let (chance, longest) = match is_rare {
             true => (self.chance.saturating_mul(2), self.delay_max),
@@ -95,7 +99,7 @@ impl ShellChoices {
         Some(self.end_of(now, delay))
     }
 
-    /// Plans a turn for which so many inputs wait.
+    /// Decides how to run a turn for which `waiting` inputs are ready.
     pub(crate) fn plan_turn(&mut self, waiting: usize) -> TurnPlan {
         let mut inputs = waiting.min(if self.is_fixed() { TURN_INPUTS_MAX } else { LARGE_TURN });
         if inputs > 1 && self.departs() {

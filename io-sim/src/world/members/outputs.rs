@@ -1,4 +1,8 @@
 //! Executes the outputs of the state machines.
+//!
+//! A member has two: the replica (consensus) and the state (everything that entries mean). `node`
+//! is the index of the member's machine. `tell` and `tell_shell` report an event to the oracles,
+//! and `object` reports a violation.
 
 use prost::Message as _;
 use quorate_core::Response;
@@ -54,12 +58,12 @@ impl<F: Factory, O: Observer> World<F, O> {
                     self.calm.disturbed_at = now;
                 }
                 let actions = self.nodes[node].disk.persist(member, now, batch);
-                self.act_for_disk(node, actions);
+                self.execute_disk_actions(node, actions);
             }
             ReplicaOutput::Cut { metadata } => {
                 self.note_cut(node, metadata.index);
                 let action = self.nodes[node].disk.cut(member, metadata);
-                self.act_for_disk(node, [action]);
+                self.execute_disk_actions(node, [action]);
             }
             ReplicaOutput::Misbehaved { from, how } => {
                 self.tell(&Observation::Misbehaved { member, from, how });
@@ -114,7 +118,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             StateOutput::Store(batch) => {
                 self.calm.stored_at = now;
                 let action = self.nodes[node].disk.write(now, batch);
-                self.act_for_disk(node, action);
+                self.execute_disk_actions(node, action);
             }
             StateOutput::ReadHistory(read) => self.begin_history_read(node, read),
             StateOutput::Backup { .. } if !self.nodes[node].is_member() => {}
@@ -166,7 +170,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let member = self.nodes[node].id();
         self.nodes[node].proposals.observe(member, &message).inspect(|seen| self.tell(seen));
         match message {
-            // It must not outlast a proposal that is refused below.
+            // The deadline belongs to the next proposal. It is held back so that it is dropped too
+            // if that proposal is refused below.
             ToReplica::Deadline { .. } => {
                 return self.nodes[node].proposals.deadline = Some(message);
             }
@@ -233,7 +238,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         let member = self.nodes[node].id();
         match self.nodes[node].disk.failing {
             Some(rest) => self.crash(node, rest, Stop::Halt(what)),
-            // Its operator starts it again: the disk is fine.
+            // The disk itself works, so the operator restarts the member.
             None if what.starts_with(DAMAGE) && self.is_beyond_repair(node) => {
                 self.crash(node, 100 * MILLISECOND, Stop::Halt(what));
             }
@@ -262,14 +267,15 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     fn begin_history_read(&mut self, node: usize, read: HistoryRead) {
         let usual_end = self.now() + MILLISECOND / 10;
-        // Its thread may wait for a processor, or for the disk.
+        // In production, the reading thread may have to wait for a processor, or for the disk.
         let at = self.orders[node].delay(usual_end, 20 * MILLISECOND);
         self.note_step(node, Part::State, at);
         self.queue.push(at, Class::Disk, Event::HistoryRead(node, self.nodes[node].boot, read));
     }
 
     pub(crate) fn complete_history_read(&mut self, node: usize, read: &HistoryRead) {
-        // A loss is judged when it strikes, so a read that may fail runs in the state's step.
+        // Injected read faults must happen inside a call of the state, where their effect is
+        // checked. If one is pending, return nothing, so that the state does the read itself.
         let input = match self.nodes[node].read_fault {
             Some(_) => StateInput::HistoryRead(HistorySlices::default()),
             None => read.run(),
@@ -288,10 +294,10 @@ impl<F: Factory, O: Observer> World<F, O> {
         if operation == DiskOperation::StoreWrite && order.departs() && order.rng.below(16) == 0 {
             actions.extend(disk.begin(DiskOperation::StoreSync, now));
         }
-        self.act_for_disk(node, actions);
+        self.execute_disk_actions(node, actions);
     }
 
-    fn act_for_disk(&mut self, node: usize, actions: impl IntoIterator<Item = DiskAction>) {
+    fn execute_disk_actions(&mut self, node: usize, actions: impl IntoIterator<Item = DiskAction>) {
         for action in actions {
             match action {
                 DiskAction::Tell(seen) => self.tell(&seen),

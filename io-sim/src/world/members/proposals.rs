@@ -29,23 +29,23 @@ pub(crate) struct Proposals {
     open: Vec<(CallId, Request)>,
     /// Unproposed membership changes that were already answered: a leader may still propose one
     /// after its caller gave up.
-    late: Vec<Request>,
+    abandoned_changes: Vec<Request>,
 }
 
 impl Proposals {
-    /// The member received a call.
+    /// Records a call that the member has received.
     pub(crate) fn note(&mut self, call: CallId, request: Request) {
         self.open.push((call, request));
     }
 
-    /// The call was answered.
+    /// Removes a call that was answered.
     pub(crate) fn forget(&mut self, call: CallId) {
         let Some(at) = self.open.iter().position(|(open, _)| *open == call) else { return };
         let (_, request) = self.open.remove(at);
-        self.late.extend(target(&request).is_some().then_some(request));
+        self.abandoned_changes.extend(target(&request).is_some().then_some(request));
     }
 
-    /// Reports a proposal among the state's messages to the replica.
+    /// Returns the observation for the oracles if `message` is a proposal.
     pub(crate) fn observe(&mut self, member: MemberId, message: &ToReplica) -> Option<Observation> {
         let ToReplica::Propose { id, data, kind, in_term, .. } = message else { return None };
         let call = self.take(member, *id, *kind, data);
@@ -86,11 +86,13 @@ impl Proposals {
             open.position(|(_, request)| carries(&entry, request))?
         } else {
             let change = ConfChange::decode(data.clone()).ok()?;
-            if let Some(late) = self.late.iter().position(|request| changes(&change, request)) {
-                self.late.remove(late);
+            if let Some(position) =
+                self.abandoned_changes.iter().position(|request| is_change_for(&change, request))
+            {
+                self.abandoned_changes.remove(position);
                 return None;
             }
-            open.position(|(_, request)| changes(&change, request))?
+            open.position(|(_, request)| is_change_for(&change, request))?
         };
         Some(self.open.remove(found).0)
     }
@@ -116,7 +118,7 @@ fn carries(entry: &InternalRaftRequest, request: &Request) -> bool {
 }
 
 /// Whether a membership change is the one that a request asks for.
-fn changes(change: &ConfChange, request: &Request) -> bool {
+fn is_change_for(change: &ConfChange, request: &Request) -> bool {
     target(request)
         .is_some_and(|(kinds, id)| kinds.contains(&change.r#type()) && change.node_id == id)
 }

@@ -1,5 +1,8 @@
 //! Records the inputs of each state as `quorate --record` does, and replays them at once on a
 //! second state. Both must give the same outputs, and hashed records must reveal no value.
+//!
+//! A state is the core's state machine that applies entries. Outputs are compared by their
+//! `Outline`, a running summary. A hashed record has hashes in place of the clients' values.
 
 use std::sync::Arc;
 
@@ -26,7 +29,8 @@ pub(crate) struct Replay<F: Factory> {
 }
 
 impl<F: Factory> Replay<F> {
-    /// Opens it on the member's store, with the configuration that a recording has.
+    /// Opens the second state on the member's store. The configuration is encoded and decoded
+    /// first, as in a real recording.
     pub(crate) fn open(
         factory: &F,
         config: &Config,
@@ -40,7 +44,8 @@ impl<F: Factory> Replay<F> {
         Ok(Self { state, outlines: Default::default(), substitutes: Substitutes::default() })
     }
 
-    /// Writes an input to a file, reads that, and feeds what it has.
+    /// Encodes an input as a recording file, decodes it again, and feeds the result to the second
+    /// state.
     pub(crate) fn handle(&mut self, now: Time, input: &StateInput) -> Result<(), String> {
         let Some(action) = Action::of(input) else {
             self.state.handle(now, input.clone());
@@ -72,7 +77,7 @@ impl<F: Factory> Replay<F> {
             return Err("a record has another length after its values were hashed".into());
         }
         match input {
-            // Shorter values occur by chance.
+            // A value of fewer than five bytes may appear in a hashed record by chance.
             StateInput::Request { request: Request::Put(put), .. }
                 if put.value.len() >= 5
                     && hashed.windows(put.value.len()).any(|it| it == put.value) =>

@@ -10,7 +10,8 @@ use crate::world::plan::Setup;
 use crate::world::plan::numbers::Release;
 use crate::world::rng::{Purpose, Rng};
 
-/// The rules for applying entries that the release of a member's start number `boot` knows.
+/// The newest rules for applying entries that a member knows. They depend on the release that it
+/// runs, and so on `boot`, the number of its earlier starts.
 pub(crate) fn rules_known(
     setup: &[Setup],
     machine: usize,
@@ -49,7 +50,8 @@ pub(crate) fn reports_older(setup: &[Setup], config: &Config, boot: u64) -> bool
     setup.iter().any(|it| matches!(it, Setup::OlderReports { chance } if hits(*chance as u32)))
 }
 
-/// Whether the release with which a member starts now has limits for clients. No older one has.
+/// Whether the release with which a member starts now supports limits for clients. Only the newest
+/// release does.
 pub(crate) fn knows_limits(
     setup: &[Setup],
     machine: usize,

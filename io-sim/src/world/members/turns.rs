@@ -1,4 +1,7 @@
-//! The rules of a member's turns, which both simulators follow.
+//! Limits and bookkeeping for a member's turns, shared by the simulators `world` and `on_madsim`.
+//!
+//! A turn is one pass of a state machine over its waiting inputs, after which its outputs are
+//! executed. The replica is the state machine for consensus.
 
 use quorate_core::ids::LogIndex;
 use quorate_core::member::{ReplicaInput, ToReplica};
@@ -8,7 +11,8 @@ pub(crate) const TURN_INPUTS_MAX: usize = 32;
 /// Maximum number of peers' messages in a member's inbox; more are lost.
 const INBOX_MAX: usize = 8_192;
 
-/// Whether a replica's inbox with so many inputs takes one more: a full one loses messages.
+/// Whether a replica's inbox that holds `waiting` inputs accepts `input`. A full inbox drops only
+/// the messages of peers.
 pub(crate) fn has_room(waiting: usize, input: &ReplicaInput) -> bool {
     waiting < INBOX_MAX || !matches!(input, ReplicaInput::Peer { .. })
 }
@@ -18,7 +22,7 @@ pub(crate) fn has_room(waiting: usize, input: &ReplicaInput) -> bool {
 pub(crate) struct PlannedCrash {
     /// Outputs that the member still executes.
     pub(crate) outputs: u64,
-    /// How long it is down.
+    /// How long the member stays down, in nanoseconds.
     pub(crate) rest: u64,
 }
 
@@ -31,7 +35,7 @@ impl PlannedCrash {
     }
 }
 
-/// The entry whose members the replica uses.
+/// The index of the log entry whose membership the replica uses.
 #[derive(Default)]
 pub(crate) struct ConfStateIndex {
     index: LogIndex,
@@ -39,7 +43,7 @@ pub(crate) struct ConfStateIndex {
 }
 
 impl ConfStateIndex {
-    /// The replica uses the members of that entry, or of a later one.
+    /// Records that the replica uses the membership of the entry `index`, or of a later one.
     pub(crate) fn raise(&mut self, index: LogIndex) {
         *self = Self { index: self.index.max(index), is_new: true };
     }

@@ -1,6 +1,10 @@
 //! Regular work around a cluster: machines report the size of their stores, and an operator clears
 //! alarms that no member clears, compares hashes of the history, and revokes leases that would
 //! outlive the run.
+//!
+//! The operator reads a member's view, the immutable picture of its keys and of its "facts"
+//! (leader, members, alarms). A fenced member has found its state damaged, and serves nothing until
+//! it is repaired.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -34,7 +38,8 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.do_background_work(node);
         }
         if let Phase::Idling(_) = self.phase {
-            // This alarm stops all duties, and a late call may have raised it.
+            // A late call may have raised the alarm CORRUPT, which stops the members' background
+            // work.
             return self.clear_alarms(|kind| kind == pb::AlarmType::Corrupt);
         }
         self.compare_hashes();
@@ -75,11 +80,11 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    fn clear_alarms(&mut self, is_meant: fn(pb::AlarmType) -> bool) {
+    fn clear_alarms(&mut self, is_selected: fn(pb::AlarmType) -> bool) {
         let view = self.leader().and_then(|leader| self.nodes[leader].view.as_ref());
         let Some(view) = view else { return };
         let alarms = view.facts().alarms.iter().filter(|alarm| self.needs_operator(alarm));
-        let alarms = alarms.filter(|alarm| is_meant(alarm.alarm()));
+        let alarms = alarms.filter(|alarm| is_selected(alarm.alarm()));
         let (raised, revision): (Vec<_>, _) =
             (alarms.copied().collect(), view.kv().revision().get());
         // As the manual says for a store that has reached its quota.
@@ -124,7 +129,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         for (member, view) in &views {
             for revision in [common, view.kv().compacted().get()] {
                 if revision > 0
-                    && let Err(what) = self.hash(*member, view, revision)
+                    && let Err(what) = self.report_hash(*member, view, revision)
                 {
                     let what = format!("the hash of member {member} at {revision}: {what}");
                     self.object(Verdict::Correctness, "agreement", what);
@@ -133,8 +138,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// Whether a key is older than a revision at which it exists. If there is none, the hash also
-    /// covers what compaction has not removed yet, as in etcd.
+    /// Whether some key that exists at `revision` was last written before it. If there is none, the
+    /// hash also covers what compaction has not removed yet, as in etcd.
     fn has_keys(&self, view: &View, revision: i64) -> Result<bool, String> {
         let all = pb::RangeRequest {
             key: Bytes::from_static(&[0]),
@@ -148,7 +153,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         Ok(!found.kvs.is_empty())
     }
 
-    fn hash(&mut self, member: MemberId, view: &View, revision: i64) -> Result<(), String> {
+    fn report_hash(&mut self, member: MemberId, view: &View, revision: i64) -> Result<(), String> {
         let compacted = view.kv().compacted();
         match view.kv().hash(revision) {
             // A compaction to exactly that revision leaves its own hash, which also covers a
@@ -172,8 +177,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         Ok(())
     }
 
-    /// Reports what is left of the compacted history in the member's store, if it answers a
-    /// physical compaction whose client still waits.
+    /// If `call` is a physical compaction whose client still waits, reports to the oracles which
+    /// records up to its revision are still in the member's store.
     pub(crate) fn tell_compacted(&mut self, node: usize, call: CallId) {
         let Some(revision) = self.clients.calls.get(&call).and_then(|open| open.compacts) else {
             return;

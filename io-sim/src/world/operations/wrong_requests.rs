@@ -1,5 +1,5 @@
-//! Administrative requests that must be refused. A race may make one valid. It does no harm then,
-//! or the operator undoes it.
+//! Administrative requests that must be refused. A concurrent change may make such a request valid.
+//! Then either the request is harmless, or the operator undoes it.
 
 use quorate_core::ids::MemberId;
 use quorate_core::input::MemberAddition;
@@ -16,7 +16,8 @@ const NOBODY: u64 = 0xdead;
 /// A URL that no machine has.
 const NOWHERE: &str = "http://nobody:2380";
 
-/// A wrong request for the cluster in this view. `call` is its number.
+/// Draws a request that is invalid according to `view`, a member's picture of the cluster. `call`
+/// is the number of the call that will carry it.
 pub(crate) fn draw(view: &View, call: u64, rng: &mut Rng) -> Option<Request> {
     let members = &view.facts().members;
     let mut pick = || members.get(rng.below(members.len().max(1) as u64) as usize);
@@ -43,17 +44,18 @@ pub(crate) fn draw(view: &View, call: u64, rng: &mut Rng) -> Option<Request> {
         }
         5 | 6 => Request::MoveLeader(pb::MoveLeaderRequest { target_id: unknown }),
         7 => Request::MoveLeader(pb::MoveLeaderRequest { target_id: one.id }),
-        _ => Request::Auth(Box::new(about_users(call, rng))),
+        _ => Request::Auth(Box::new(draw_auth_request(call, rng))),
     })
 }
 
-/// Removes a member that was added by mistake. Its URLs were free, and keep machines from joining.
+/// The request that removes a member which one of these requests has added, if there is one. That
+/// member holds URLs which machines need in order to join.
 pub(crate) fn undo(members: &[pb::Member]) -> Option<Request> {
     let mistaken = members.iter().find(|it| it.peer_ur_ls.iter().any(|url| url == NOWHERE))?;
     Some(Request::MemberRemove(pb::MemberRemoveRequest { id: mistaken.id }))
 }
 
-fn about_users(call: u64, rng: &mut Rng) -> pb::InternalRaftRequest {
+fn draw_auth_request(call: u64, rng: &mut Rng) -> pb::InternalRaftRequest {
     let mut request = pb::InternalRaftRequest::default();
     match rng.below(6) {
         0 => request = AuthChange::DeleteUser { user: 0 }.request(call),

@@ -1,4 +1,8 @@
-//! Draws the bad days of a cluster with `--join`: sick disks, retirements, and `--restore-from`.
+//! Adds incidents ("bad days") to the schedule of a cluster with `--join`: failing disks, machines
+//! that the operator retires, and restores with `--restore-from`.
+//!
+//! A schedule is everything that a seed decides before a run. `node` is the index of a machine,
+//! `rest` is a duration in nanoseconds, and `healing()` is the time at which faults end.
 
 use super::generate::{UPKEEP_MS, draw_times};
 use super::numbers::{NO, YES};
@@ -7,7 +11,7 @@ use crate::world::driver::{MILLISECOND, SECOND};
 use crate::world::rng::{Rng, per_mille};
 
 impl Schedule {
-    /// Adds at least one of the three.
+    /// Adds at least one of the three kinds of incident.
     pub(super) fn add_bad_days(&mut self, rng: &mut Rng) {
         let all = [Self::add_sick_disks, Self::add_retirements, Self::add_restore_from];
         let certain = rng.below(all.len() as u64);
@@ -18,7 +22,7 @@ impl Schedule {
         }
     }
 
-    /// These faults last long enough for a replacement.
+    /// Adds disk faults that last long enough for the cluster to replace the member.
     fn add_sick_disks(&mut self, rng: &mut Rng) {
         // Members must learn of their free space after each start.
         self.plan.shape.upkeep_ms = UPKEEP_MS;
@@ -56,7 +60,8 @@ impl Schedule {
         let at = rng.between(end / 3, end / 2);
         let all_but_last = (0..machines).filter(|node| *node != last);
         let last_machine = match rng.below(12) {
-            // It is down with the last data, or its disk is away for a while, or that is lost, too.
+            // All other machines are emptied. The last one with data is stopped, or is emptied and
+            // later rolled back to an old copy of its disk, or is emptied for good.
             0 => vec![Setup::Stop { node: last, at, rest: end / 3 }],
             1 => vec![
                 Setup::RollBack { node: last, at, age: rng.between(3, 9) * SECOND, rest: 0 },

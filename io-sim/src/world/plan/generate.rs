@@ -1,5 +1,8 @@
 //! Draws a plan from a seed (swarm testing).
 //!
+//! A plan is what is decided before a run: the shape (size of the cluster and its load), the fault
+//! profile (latencies and probabilities of random faults), and the timed faults and calls.
+//!
 //! Each seed first selects the kinds of faults and their strength: most bugs need a few kinds of
 //! faults often, not all kinds rarely.
 //!
@@ -64,7 +67,7 @@ impl Plan {
         let is_bulky = |it: &TimedCall| {
             matches!(it.client_call, ClientCall::Fill { .. } | ClientCall::Large { .. })
         };
-        // These keys may be more than a small quota allows for good.
+        // The keys of these calls could exceed a small quota permanently, so there is no quota.
         if client_calls.iter().any(is_bulky) {
             shape.quota_bytes = 0;
         }
@@ -109,7 +112,7 @@ pub(super) fn sometimes(n: u64, table: &[u64], rng: &mut Rng) -> u64 {
 }
 
 fn draw_shape(mut shape: Shape, is_unusual: bool, rng: &mut Rng) -> Shape {
-    // With so few keys the store is often empty.
+    // Some seeds get so few keys that the store is often empty.
     if rng.one_in(12) {
         shape.keys = *rng.pick(&[1, 2, 5]);
     }
@@ -158,7 +161,8 @@ fn draw_fault_profile(rng: &mut Rng) -> FaultProfile {
     }
 }
 
-/// Every fourth limit in the members, as a bit mask.
+/// Draws which of the members' internal limits are made tiny, as a bit mask. Each has a probability
+/// of one in four.
 fn draw_tight_limits(peer_us: u64, rng: &mut Rng) -> u64 {
     let limits = rng.bits() & rng.bits() & ((1 << TightLimit::COUNT) - 1);
     // At one entry for each round trip of 80 ms, clients that try again outrun the log.
@@ -171,7 +175,8 @@ pub(super) const fn bit(limit: TightLimit) -> u64 {
     1 << limit as u32
 }
 
-/// A random majority of the first members, and any of the spare machines.
+/// Draws the machines that are healthy once faults end, as a bit mask: a majority of the first
+/// members, and any of the spare machines.
 fn draw_quorum(shape: &Shape, rng: &mut Rng) -> u64 {
     let size = rng.between(shape.nodes / 2 + 1, shape.nodes);
     let mut quorum = 0_u64;

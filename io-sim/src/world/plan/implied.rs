@@ -1,5 +1,8 @@
 //! The setup that a seed implies.
 //!
+//! A plan has a run's faults and calls. The setup has further settings, such as the members'
+//! releases and the backup. A schedule is both together.
+//!
 //! A schedule of format 1 has no `setup` lines, and neither has a bare [`Plan`]. Their setup is
 //! what these functions return. So every number here, and the order of the draws, is part of that
 //! file format and must not change.
@@ -21,13 +24,14 @@ pub(super) fn setup(plan: &Plan) -> Vec<Setup> {
 
 /// The programs that members run. A cluster from etcd cannot begin with an older release.
 pub(super) fn releases(plan: &Plan) -> Vec<Setup> {
-    // Places of the random numbers. Those of `Purpose::Release` from 1 on belong to the members.
+    // Numbers of the random number streams. Those of `Purpose::Release` from 1 on belong to the
+    // members.
     const IS_FROM_ETCD: u64 = 0;
     const ETCD_LEAVES: u64 = 1;
     const HAS_OLDER: u64 = 0;
     const IS_FIRST_RELEASE: u64 = u64::MAX - 1;
     const HAS_OLDER_REPORTS: u64 = u64::MAX;
-    let hits = |place, n| Rng::new(plan.seed, Purpose::Release, place).hits(per_mille(n));
+    let hits = |stream, n| Rng::new(plan.seed, Purpose::Release, stream).hits(per_mille(n));
     let mut setup = Vec::new();
     if Rng::new(plan.seed, Purpose::Etcd, IS_FROM_ETCD).hits(per_mille(120)) {
         let until = Rng::new(plan.seed, Purpose::Etcd, ETCD_LEAVES).between(SECOND, 40 * SECOND);
@@ -47,7 +51,8 @@ pub(super) fn locks(plan: &Plan) -> Option<Setup> {
     Rng::new(plan.seed, Purpose::Lock, 0).hits(per_mille(250)).then_some(Setup::Locks {})
 }
 
-/// A backup with its faults, and the random numbers that its bucket goes on with.
+/// The setup of a backup with its faults, and the random number generator that the bucket continues
+/// to use.
 pub(crate) fn backup(plan: &Plan) -> (Vec<Setup>, Rng) {
     /// The bucket counts as one more disk.
     const BUCKET: u64 = 1 << 32;

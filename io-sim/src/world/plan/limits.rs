@@ -1,4 +1,8 @@
-//! Draws the limits that an operator sets for clients, and members whose release has none.
+//! Adds limits for clients to a schedule: an operator sets and removes them, and some members run a
+//! release that does not support them.
+//!
+//! A schedule is everything that a seed decides before a run. `healing()` is the time at which
+//! faults end.
 
 use super::generate::{Stream, UPKEEP_MS, draw_auth_changes, draw_times, sometimes};
 use super::numbers::{Bound, YES};
@@ -6,12 +10,13 @@ use super::{Schedule, Setup};
 use crate::world::driver::SECOND;
 use crate::world::rng::Rng;
 
-/// With so few names, a limit often replaces another.
+/// Number of different names of limits. It is small, so that a limit often replaces another.
 const NAMES: u64 = 4;
-/// Most seeds with limits have so many users besides root, so that one could harm another.
+/// Number of users besides root in most seeds with limits, so that one user could harm another.
 const USERS: u64 = 3;
 
-/// The period is prime, so that each shard and the seeds with `--join` get their share.
+/// Whether a seed has limits. The divisor is prime, so that such seeds are spread evenly over the
+/// test shards and over the seeds with `--join`.
 pub(super) const fn has_limits(seed: u64) -> bool {
     seed % 7 == 5
 }
@@ -50,7 +55,8 @@ impl Schedule {
         }
     }
 
-    /// A machine begins with that release or goes back to it, and is upgraded later.
+    /// Lets a machine start with a release without limits, or be downgraded to one, and be upgraded
+    /// later.
     fn add_release_without_limits(&mut self, rng: &mut Rng) {
         let node = rng.below(self.plan.shape.nodes);
         let end = self.plan.healing();
@@ -63,7 +69,7 @@ impl Schedule {
     }
 }
 
-/// Each value is one that a light load reaches at one member.
+/// Draws a limit that is so low that even a light load on one member reaches it.
 fn draw_limit(at: u64, name: u64, users: u64, rng: &mut Rng) -> Setup {
     let bound = *rng.pick(Bound::ALL);
     let most = *rng.pick(match bound {

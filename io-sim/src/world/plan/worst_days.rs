@@ -1,15 +1,19 @@
-//! Draws the day on which several machines of a cluster with `--join` are hit at once.
+//! Adds a disaster (the "worst day") to the schedule of a cluster with `--join`: several machines
+//! fail or lose their data at once.
+//!
+//! A schedule is everything that a seed decides before a run. `node` is the index of a machine,
+//! `rest` is a duration in nanoseconds, and sets of machines are bit masks.
 
 use super::numbers::YES;
 use super::{Fault, Schedule, Setup, TimedFault};
 use crate::world::driver::{MILLISECOND, SECOND};
 use crate::world::rng::Rng;
 
-/// The time for which a machine is off that gets an empty disk.
+/// The downtime of a machine that gets an empty disk.
 const REBUILD: u64 = SECOND;
 
 impl Schedule {
-    /// Adds one to half of the clusters that can lose a machine.
+    /// Adds a disaster to half of the clusters that have at least three members.
     pub(super) fn add_worst_day(&mut self, rng: &mut Rng) {
         let end = self.plan.healing();
         let has_successor = self.setup.iter().any(|it| matches!(it, Setup::Successor { .. }));
@@ -32,7 +36,9 @@ impl Schedule {
         }
     }
 
-    /// The first survivor misses the last write. Names decide among equals, so it is the favourite.
+    /// Destroys the data of a majority. The first survivor is cut off, so that it misses the last
+    /// write. Among survivors with equal data its name would win, so a recovery must notice that it
+    /// is behind.
     fn lose_majority(&mut self, at: u64, rng: &mut Rng) {
         let nodes = self.plan.shape.nodes;
         let first = rng.below(nodes - nodes / 2 + 1);
@@ -69,7 +75,8 @@ impl Schedule {
         self.setup.extend(others.map(|node| Setup::Empty { node, at, rest: REBUILD }));
     }
 
-    /// A minority is away, and one more voter is put back to that time. Then all start together.
+    /// Stops a minority, and later rolls one more voter back to its data of that time. Then all
+    /// members start at about the same time.
     fn roll_back_voter(&mut self, at: u64, rng: &mut Rng) {
         let nodes = self.plan.shape.nodes;
         let age = rng.between(1_000, 2_500) * MILLISECOND;

@@ -1,4 +1,8 @@
 //! The replayed state, and the store below it.
+//!
+//! A recording has the inputs of a real member's `State`. After each "drain", the taking of all
+//! waiting outputs, it also has the applied entry and an outline (a summary) of the outputs, which
+//! the replay must reproduce. A checkpoint is a copy of the store from which a replay can begin.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -37,7 +41,7 @@ pub(super) struct ReplayedMember {
     has_digests: bool,
     observations: Observations,
     /// The last entry in the checkpoint.
-    skipped: u64,
+    checkpoint_index: u64,
     lines: VecDeque<String>,
     lines_max: usize,
 }
@@ -66,7 +70,7 @@ impl ReplayedMember {
             epoch: 0,
             now,
             outline: is_exact.then(Outline::default),
-            skipped: index,
+            checkpoint_index: index,
             lines: VecDeque::new(),
             lines_max: 0,
         };
@@ -112,10 +116,10 @@ impl ReplayedMember {
                 return Ok(None);
             }
             Action::Stored(number) => Action::Stored(self.write(number)),
-            // After another beginning, batches have other numbers.
+            // A state that was opened from a checkpoint numbers its batches differently.
             Action::Synced(_) if self.outline.is_none() => Action::Synced(self.stored),
             Action::Committed(mut committed) => {
-                committed.entries.retain(|entry| entry.index > self.skipped);
+                committed.entries.retain(|entry| entry.index > self.checkpoint_index);
                 Action::Committed(committed)
             }
             action => action,
@@ -137,7 +141,8 @@ impl ReplayedMember {
         self.state.handle(self.now, input);
     }
 
-    /// Writes batches up to that number; all if the numbers differ. Returns the last one's number.
+    /// Writes the batches up to `number` to the store, or all of them if the replay numbers its
+    /// batches differently. Returns the number of the last batch in the store.
     fn write(&mut self, number: u64) -> u64 {
         let is_exact = self.outline.is_some();
         let mut rows = self.store.write();
@@ -174,8 +179,8 @@ impl ReplayedMember {
         }
         self.applied = applied.unwrap_or(self.applied);
         // The checkpoint has entries that were applied after its segment began.
-        let is_known = recorded.applied.is_some_and(|it| it.index <= self.skipped);
-        if applied != recorded.applied && !is_known {
+        let is_in_checkpoint = recorded.applied.is_some_and(|it| it.index <= self.checkpoint_index);
+        if applied != recorded.applied && !is_in_checkpoint {
             return Some(Difference::State { recorded: recorded.applied, replayed: applied });
         }
         let is_different = self.outline.is_some_and(|outline| outline.get() != recorded.outline);
@@ -218,7 +223,7 @@ impl ReplayedMember {
     }
 }
 
-/// Rows that change below their readers.
+/// A store whose readers see later writes, unlike those of a real snapshot.
 struct SharedRows(RwLock<Rows>);
 
 impl SharedRows {

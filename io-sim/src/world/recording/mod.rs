@@ -1,5 +1,9 @@
 //! Replays the recording of a real member: `quorate --record DIR`.
 //!
+//! A recording is a sequence of segments. Each has a file with the inputs of the member's `State`,
+//! and may have a checkpoint, a copy of its store. An outline is a summary of the state's outputs,
+//! and a digest is a hash over all its writes.
+//!
 //! ```text
 //!   N.checkpoint --> store in memory --> State::open
 //!   N.inputs     --> events ---------------> State --> outputs: outline and digest as recorded?
@@ -7,13 +11,14 @@
 //! ```
 //!
 //! A state that was recorded from its start repeats everything bit for bit, over all segments. If
-//! that segment is gone, a state is opened from a later checkpoint. It then does not know the
-//! requests, watches and leases' times of before, so only its digest is compared.
+//! the first segment is gone, a state is opened from a later checkpoint. It then lacks the earlier
+//! requests, the watches and the leases' deadlines, so only its digest is compared.
 //!
 //! If values were hashed, substitutes take their place, and no digests are compared.
 //!
-//! Snapshots of the real store never change. Here, all are the one store in memory: it changes only
-//! right before the state gets the next snapshot, and nothing reads an older one.
+//! Snapshots of the real store never change. Here, every snapshot is the same mutable store in
+//! memory. This is safe because that store changes only right before the state gets the next
+//! snapshot, and nothing reads an older one.
 
 mod files;
 mod member;
@@ -59,19 +64,19 @@ impl<'a> Opening<'a> {
     }
 }
 
-/// Is told what happens in a replay.
+/// Receives the events of a replay.
 pub trait ReplayObserver {
     /// Observations from now on do not continue those before.
     fn open(&mut self, opening: &Opening<'_>);
 
-    /// Whether observations are wanted. Once they are not, none is until the next opening.
+    /// Whether observations are wanted. Once this is false, it stays false until the next `open`.
     fn is_observing(&self) -> bool;
 
     /// Something happened, at this time on the member's clock.
     fn push(&mut self, at: Time, seen: Observation);
 }
 
-/// How the state came to a segment.
+/// Where the state that replays a segment comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// It was recorded from its start: everything is compared.
@@ -82,7 +87,7 @@ pub enum Origin {
     Missing(String),
 }
 
-/// What a replay differs in.
+/// How a replay differs from the recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Difference {
     /// The state after an entry.
@@ -166,12 +171,12 @@ impl Recording {
     ) -> io::Result<()> {
         let mut replay = Replay { member: None, substitutes: None, lines, observer };
         for segment in &self.0 {
-            let done = replay.segment(segment)?;
-            let is_different = matches!(done.end, End::Different(_));
-            if done.end != End::Equal {
+            let outcome = replay.segment(segment)?;
+            let is_different = matches!(outcome.end, End::Different(_));
+            if outcome.end != End::Equal {
                 replay.member = None;
             }
-            report(done);
+            report(outcome);
             if is_different {
                 break;
             }
@@ -192,7 +197,7 @@ struct Replay<'a> {
 impl Replay<'_> {
     fn segment(&mut self, segment: &Segment) -> io::Result<SegmentReport> {
         let name = segment.name();
-        let mut done = SegmentReport {
+        let mut outcome = SegmentReport {
             name: name.clone(),
             unix_ms: (0, 0),
             release: String::new(),
@@ -208,37 +213,38 @@ impl Replay<'_> {
             // A member that is killed at once leaves such a file. Those after it are whole.
             Err(error @ (Unreadable::Torn(_) | Unreadable::Damaged(_))) => {
                 self.member = None;
-                done.origin = Origin::Missing(error.to_string());
-                return Ok(done);
+                outcome.origin = Origin::Missing(error.to_string());
+                return Ok(outcome);
             }
             Err(error) => return Err(io::Error::other(format!("{name}: {error}"))),
         };
-        done.unix_ms = (begin.unix_ms, begin.unix_ms);
-        done.release.clone_from(&begin.release);
-        done.has_hashed_values = begin.has_hashed_values;
+        outcome.unix_ms = (begin.unix_ms, begin.unix_ms);
+        outcome.release.clone_from(&begin.release);
+        outcome.has_hashed_values = begin.has_hashed_values;
         if let Err(why) = self.enter(segment, &begin) {
-            done.origin = Origin::Missing(why);
+            outcome.origin = Origin::Missing(why);
         }
-        let Some(member) = &mut self.member else { return Ok(done) };
+        let Some(member) = &mut self.member else { return Ok(outcome) };
         if !member.is_exact() {
-            done.origin = Origin::Checkpoint;
+            outcome.origin = Origin::Checkpoint;
         }
         member.keep_lines(self.lines);
         for record in records {
             let record = record.and_then(|record| files::fill(record, &mut self.substitutes));
-            match record.and_then(|record| feed(member, record, self.observer, &mut done.events)) {
+            match record.and_then(|record| feed(member, record, self.observer, &mut outcome.events))
+            {
                 Ok(None) => {}
-                Ok(Some(difference)) => done.end = End::Different(difference),
-                Err(error) => done.end = End::Unreadable(error),
+                Ok(Some(difference)) => outcome.end = End::Different(difference),
+                Err(error) => outcome.end = End::Unreadable(error),
             }
-            if done.end != End::Equal {
+            if outcome.end != End::Equal {
                 break;
             }
         }
-        done.unix_ms.1 = begin.unix_ms + member.now().0.saturating_sub(begin.now) / 1_000_000;
-        done.applied = member.applied();
-        done.lines = member.take_lines();
-        Ok(done)
+        outcome.unix_ms.1 = begin.unix_ms + member.now().0.saturating_sub(begin.now) / 1_000_000;
+        outcome.applied = member.applied();
+        outcome.lines = member.take_lines();
+        Ok(outcome)
     }
 
     /// Brings the member to the beginning of a segment. The error says why there is none.

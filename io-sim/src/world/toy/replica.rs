@@ -1,4 +1,8 @@
 //! Replication by a leader that never changes.
+//!
+//! This is a minimal stand-in for the core's `Replica`, the consensus state machine, for tests of
+//! the simulator itself. The first member leads, and there is only one term. `Planted::EarlyAck`
+//! turns on a deliberate bug: entries are sent and acknowledged before they are durable.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,14 +27,17 @@ pub(crate) struct Replica {
     planted: Planted,
     metadata: SnapshotMetadata,
     entries: VecDeque<Entry>,
+    /// The number of the last batch that was given to the log.
     number: u64,
     /// Batches that are not persisted yet, with the last index of each.
-    writing: VecDeque<(u64, u64)>,
+    unpersisted: VecDeque<(u64, u64)>,
     persisted: u64,
     commit: u64,
-    handed: u64,
+    /// Index of the last entry that was passed to the state.
+    delivered: u64,
     /// Last index of each follower.
     matched: BTreeMap<MemberId, u64>,
+    /// Index of the next entry to send to each follower.
     next: BTreeMap<MemberId, u64>,
     wants_snapshot: bool,
     outputs: VecDeque<ReplicaOutput>,
@@ -54,10 +61,10 @@ impl Replica {
             metadata: log.metadata,
             entries: log.entries.into(),
             number: 0,
-            writing: VecDeque::new(),
+            unpersisted: VecDeque::new(),
             persisted: last,
             commit: log.hard_state.commit.0.clamp(stored.index.0, last),
-            handed: stored.index.0,
+            delivered: stored.index.0,
             matched: BTreeMap::new(),
             next: BTreeMap::new(),
             wants_snapshot: false,
@@ -68,7 +75,7 @@ impl Replica {
         let role =
             Role { term: Term(TERM), leader: Some(replica.leader()), is_leader: replica.leads() };
         replica.outputs.push_back(ReplicaOutput::ToState(ToState::Role(role)));
-        replica.hand_over();
+        replica.deliver_committed();
         Ok(replica)
     }
 
@@ -110,7 +117,7 @@ impl Replica {
 
     fn persist(&mut self, entries: Vec<Entry>, snapshot: Option<SnapshotMetadata>) {
         self.number += 1;
-        self.writing.push_back((self.number, self.last()));
+        self.unpersisted.push_back((self.number, self.last()));
         let commit = LogIndex(self.commit);
         self.outputs.push_back(ReplicaOutput::Persist(Persist {
             number: self.number,
@@ -127,29 +134,30 @@ impl Replica {
         self.persist(vec![entry], None);
     }
 
-    fn hand_over(&mut self) {
+    /// Passes the entries that are both committed and persisted here to the state.
+    fn deliver_committed(&mut self) {
         let upto = self.commit.min(self.persisted);
-        if upto <= self.handed {
+        if upto <= self.delivered {
             return;
         }
-        let skip = (self.handed - self.metadata.index.0) as usize;
-        let take = (upto - self.handed) as usize;
+        let skip = (self.delivered - self.metadata.index.0) as usize;
+        let take = (upto - self.delivered) as usize;
         let entries = self.entries.iter().skip(skip).take(take).cloned().collect();
-        self.handed = upto;
+        self.delivered = upto;
         self.tell_state(ToState::CommitIndex { index: LogIndex(upto) });
         self.tell_state(ToState::Committed { entries });
     }
 
-    fn advance(&mut self) {
+    fn advance_commit(&mut self) {
         let mut all: Vec<_> = self.peers.iter().map(|p| self.matched.get(p).copied()).collect();
         all[0] = Some(self.persisted);
         all.sort();
         let quorum = all[(all.len() - 1) / 2].unwrap_or(0);
         self.commit = self.commit.max(quorum);
-        self.hand_over();
+        self.deliver_committed();
     }
 
-    fn tell_followers(&mut self) {
+    fn send_appends(&mut self) {
         for to in self.peers.clone().into_iter().skip(1) {
             let next = *self.next.entry(to).or_insert(self.persisted + 1);
             if next <= self.metadata.index.0 {
@@ -178,7 +186,7 @@ impl Replica {
         }
     }
 
-    fn follow(&mut self, message: raftpb::Message) {
+    fn handle_append(&mut self, message: raftpb::Message) {
         if message.index > self.last() {
             let index = self.last();
             return self.send(self.leader(), Kind::MsgAppResp, |reply| {
@@ -203,17 +211,17 @@ impl Replica {
         if !new.is_empty() {
             self.persist(new, None);
         }
-        if self.planted == Planted::EarlyAck || self.writing.is_empty() {
+        if self.planted == Planted::EarlyAck || self.unpersisted.is_empty() {
             self.acknowledge(self.last());
         }
-        self.hand_over();
+        self.deliver_committed();
     }
 
     fn acknowledge(&mut self, index: u64) {
         self.send(self.leader(), Kind::MsgAppResp, |reply| reply.index = index);
     }
 
-    fn take_snapshot(&mut self, message: &raftpb::Message) {
+    fn install_snapshot(&mut self, message: &raftpb::Message) {
         let snapshot = message.snapshot.as_ref();
         let Some(meta) = snapshot.and_then(|s| s.metadata.as_ref()) else { return };
         if meta.index <= self.last() {
@@ -222,7 +230,7 @@ impl Replica {
         self.metadata = snapshot_metadata(meta.index);
         self.entries.clear();
         self.commit = meta.index;
-        self.handed = meta.index;
+        self.delivered = meta.index;
         let metadata = self.metadata.clone();
         self.persist(Vec::new(), Some(metadata));
     }
@@ -239,8 +247,8 @@ impl Replica {
             }
             ToReplica::Barrier { context } => self.tell_state(ToState::BarrierLost { context }),
             ToReplica::Synced { metadata } if metadata.index.0 > self.metadata.index.0 + 20 => {
-                let gone = (metadata.index.0 - self.metadata.index.0) as usize;
-                self.entries.drain(..gone);
+                let compacted = (metadata.index.0 - self.metadata.index.0) as usize;
+                self.entries.drain(..compacted);
                 self.metadata = metadata.clone();
                 self.outputs.push_back(ReplicaOutput::Cut { metadata });
             }
@@ -272,15 +280,15 @@ impl Replica {
             Kind::MsgProp if self.leads() => {
                 message.entries.into_iter().for_each(|entry| self.append(entry.data));
             }
-            Kind::MsgApp => self.follow(message),
-            Kind::MsgSnap => self.take_snapshot(&message),
+            Kind::MsgApp => self.handle_append(message),
+            Kind::MsgSnap => self.install_snapshot(&message),
             Kind::MsgAppResp if self.leads() => {
                 if !message.reject {
                     let matched = self.matched.entry(from).or_default();
                     *matched = message.index.max(*matched);
                 }
                 self.next.insert(from, message.index + 1);
-                self.advance();
+                self.advance_commit();
             }
             _ => {}
         }
@@ -301,15 +309,16 @@ impl Machine for Replica {
             ReplicaInput::FromState(message) => self.handle_state(message),
             ReplicaInput::Peer { from, message } => self.handle_peer(from, *message),
             ReplicaInput::Persisted { number } => {
-                while let Some((_, last)) = self.writing.pop_front_if(|first| first.0 <= number) {
+                while let Some((_, last)) = self.unpersisted.pop_front_if(|first| first.0 <= number)
+                {
                     self.persisted = last;
                 }
                 if self.leads() {
-                    self.advance()
+                    self.advance_commit()
                 } else {
                     self.acknowledge(self.persisted)
                 }
-                self.hand_over();
+                self.deliver_committed();
             }
             _ => {}
         }
@@ -318,7 +327,7 @@ impl Machine for Replica {
     fn handle_timeout(&mut self, now: Time) {
         self.tick_at = now + self.tick;
         if self.leads() {
-            self.tell_followers();
+            self.send_appends();
         }
     }
 

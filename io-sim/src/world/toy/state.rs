@@ -1,4 +1,8 @@
-//! A store that supports only puts, and watches on all keys.
+//! A minimal stand-in for the core's `State`, for tests of the simulator itself. It supports only
+//! puts, and one watch on a key range per stream.
+//!
+//! `Planted` selects a deliberate bug that the simulator must detect. Three of them are in this
+//! file: request IDs that differ between runs, a panic, and digests that differ between members.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -28,17 +32,25 @@ pub(crate) struct State {
     planted: Planted,
     applied: u64,
     term: u64,
+    /// A hash over all applied puts, which is equal on all correct members.
     digest: u64,
+    /// Every put so far, in the order of revisions. The first put has revision 2.
     history: Vec<mvccpb::KeyValue>,
+    /// Number of snapshots installed since the start. Each batch carries it, so that the store can
+    /// tell batches from before an installation.
     epoch: u64,
+    /// The index of the last stored entry, and the store's content at that index.
     snapshot: (u64, Arc<dyn StateRead>),
+    /// The calls that wait for their entry to be applied, by request ID.
     pending: BTreeMap<u64, Token>,
     last_id: u64,
+    /// The open watch streams, each with the range of its watch once that is created.
     streams: BTreeMap<StreamId, Option<KeyRange>>,
     outputs: VecDeque<StateOutput>,
 }
 
-fn number(snapshot: &dyn StateRead, key: &[u8]) -> Result<u64, StorageFault> {
+/// Reads an integer from the store's metadata table. A missing row counts as 0.
+fn read_meta_u64(snapshot: &dyn StateRead, key: &[u8]) -> Result<u64, StorageFault> {
     let row = snapshot.get(Table::Meta, key)?;
     Ok(row.map_or(0, |row| {
         u64::from_le_bytes(row.as_ref().try_into().expect("eight bytes were written"))
@@ -61,6 +73,7 @@ impl State {
             epoch: 0,
             snapshot: (0, snapshot.clone()),
             pending: BTreeMap::new(),
+            // The member's ID and the number of this start keep request IDs unique.
             last_id: (config.member.0 << 48) + (config.boot << 32),
             streams: BTreeMap::new(),
             outputs: VecDeque::new(),
@@ -70,9 +83,9 @@ impl State {
     }
 
     fn load(&mut self, snapshot: Arc<dyn StateRead>) -> Result<(), StorageFault> {
-        self.applied = number(snapshot.as_ref(), b"applied")?;
-        self.term = number(snapshot.as_ref(), b"term")?;
-        self.digest = number(snapshot.as_ref(), b"digest")?;
+        self.applied = read_meta_u64(snapshot.as_ref(), b"applied")?;
+        self.term = read_meta_u64(snapshot.as_ref(), b"term")?;
+        self.digest = read_meta_u64(snapshot.as_ref(), b"digest")?;
         self.history.clear();
         snapshot.scan(Table::Key, b"", b"", &mut |_, value| {
             self.history.push(mvccpb::KeyValue::decode(value.clone()).expect("was encoded"));
@@ -106,6 +119,7 @@ impl State {
         };
         self.last_id += 1;
         let mut id = self.last_id;
+        // Planted bug: two runs of one seed use different IDs, so their traces differ.
         if let Planted::Runs(runs) = self.planted {
             id += runs << 16;
         }
@@ -123,6 +137,7 @@ impl State {
 
     fn apply(&mut self, entry: &Entry) {
         assert_eq!(entry.index.0, self.applied + 1, "entries come in order, once");
+        // Planted bug: a panic at an arbitrary entry.
         assert!(self.planted != Planted::Panic || entry.index.0 != 100, "one too many");
         self.applied = entry.index.0;
         self.term = entry.term.0;
@@ -131,7 +146,7 @@ impl State {
         match request.and_then(|request| request.put) {
             Some(put) if entry.kind == EntryKind::Normal => self.apply_put(put),
             // A leader's first entry, or a membership change.
-            _ => self.conclude(entry.index, None),
+            _ => self.report_and_store(entry.index, None),
         }
         if let Some(token) = self.pending.remove(&id) {
             let put = pb::PutResponse { header: self.header(), prev_kv: None };
@@ -152,18 +167,21 @@ impl State {
             .encode_to_vec()
             .iter()
             .fold(self.digest, |digest, byte| sample(digest, u64::from(*byte), self.applied, 0));
-        self.conclude(LogIndex(self.applied), Some(&kv));
-        let on_key = |range: &Option<KeyRange>| range.as_ref().is_some_and(|r| r.contains(&kv.key));
-        let streams = self.streams.iter().filter(|stream| on_key(stream.1));
+        self.report_and_store(LogIndex(self.applied), Some(&kv));
+        let covers_key =
+            |range: &Option<KeyRange>| range.as_ref().is_some_and(|r| r.contains(&kv.key));
+        let streams = self.streams.iter().filter(|stream| covers_key(stream.1));
         for stream in streams.map(|stream| *stream.0).collect::<Vec<_>>() {
-            self.stream(stream, vec![kv.clone()]);
+            self.send_events(stream, vec![kv.clone()]);
         }
     }
 
     /// Reports an entry as applied, and stores it with its writes.
-    fn conclude(&mut self, index: LogIndex, kv: Option<&mvccpb::KeyValue>) {
-        let own = if self.planted == Planted::OwnDigest { self.config.member.0 } else { 0 };
-        let digest = self.digest ^ own;
+    fn report_and_store(&mut self, index: LogIndex, kv: Option<&mvccpb::KeyValue>) {
+        // Planted bug: each member reports a different digest.
+        let planted_difference =
+            if self.planted == Planted::OwnDigest { self.config.member.0 } else { 0 };
+        let digest = self.digest ^ planted_difference;
         self.tell_replica(ToReplica::Applied { index, digest });
         let row = |table, key: &[u8], value: &[u8]| Write {
             table,
@@ -188,14 +206,15 @@ impl State {
         }));
     }
 
-    fn stream(&mut self, stream: StreamId, kvs: Vec<mvccpb::KeyValue>) {
+    fn send_events(&mut self, stream: StreamId, kvs: Vec<mvccpb::KeyValue>) {
         let event = |kv| mvccpb::Event { kv: Some(kv), ..mvccpb::Event::default() };
         let events = kvs.into_iter().map(event).collect();
         let frame = pb::WatchResponse { header: self.header(), events, ..Default::default() };
         self.outputs.push_back(StateOutput::Stream { stream, frame });
     }
 
-    /// Each stream has one watch, which receives all events.
+    /// Handles a request on a watch stream. The first watch of a stream receives the events of its
+    /// key range; further watches are canceled at once.
     fn watch(&mut self, stream: StreamId, message: pb::WatchRequest) {
         let header = self.header();
         let mut answer = |frame| {
@@ -220,14 +239,14 @@ impl State {
         let header = self.header();
         let frame = pb::WatchResponse { header, created: true, ..Default::default() };
         self.outputs.push_back(StateOutput::Stream { stream, frame });
-        let is_old = |kv: &&mvccpb::KeyValue| {
+        let is_replayed = |kv: &&mvccpb::KeyValue| {
             create.start_revision > 0
                 && kv.mod_revision >= create.start_revision
                 && range.contains(&kv.key)
         };
-        let old: Vec<_> = self.history.iter().filter(is_old).cloned().collect();
-        if !old.is_empty() {
-            self.stream(stream, old);
+        let replayed: Vec<_> = self.history.iter().filter(is_replayed).cloned().collect();
+        if !replayed.is_empty() {
+            self.send_events(stream, replayed);
         }
     }
 }
@@ -261,11 +280,12 @@ impl Machine for State {
                 self.epoch += 1;
                 let before = self.revision();
                 self.load(snapshot).expect("a snapshot can be read");
+                // Watchers still need the puts that the snapshot has skipped over.
                 let missed = self.history[before as usize - 1..].to_vec();
                 for (stream, range) in self.streams.clone() {
                     let Some(range) = range else { continue };
-                    let on = missed.iter().filter(|kv| range.contains(&kv.key));
-                    self.stream(stream, on.cloned().collect());
+                    let in_range = missed.iter().filter(|kv| range.contains(&kv.key));
+                    self.send_events(stream, in_range.cloned().collect());
                 }
             }
             StateInput::FromReplica(ToState::TakeSnapshot) => {

@@ -1,4 +1,5 @@
-//! Compares the figures of `quorate ctl usage`, which come from the index, with the stored records.
+//! Compares the figures of `quorate ctl usage`, which come from the in-memory key index, with the
+//! stored records.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use quorate_proto::usage::{PrefixesRequest, Sizes};
 
 use crate::world::table::Content;
 
-/// Few, so that the counts of most keys are merged.
+/// Number of prefixes whose writes are counted. It is small, so that most counts are merged.
 const COUNTED_PREFIXES: usize = 4;
 
 struct Version {
@@ -21,7 +22,8 @@ struct Version {
     is_live: bool,
 }
 
-/// Each stored version stands for one recent write.
+/// Checks the usage report of `view`, a member's picture of its keys, against its store. Each
+/// stored version is counted as one recent write.
 pub(super) fn check(view: &View, store: &Content) -> Result<(), String> {
     let versions = load_versions(store).map_err(|fault| fault.what)?;
     let mut writes = PrefixUses::<COUNTED_PREFIXES>::default();
@@ -79,7 +81,7 @@ fn sum<'a>(versions: impl Iterator<Item = &'a Version>) -> Sizes {
     sizes
 }
 
-/// The writes of a row may count for a shorter prefix.
+/// Clears the counts of writes, which are not exact: they may be merged into a shorter prefix.
 const fn exact_part(sizes: Sizes) -> Sizes {
     Sizes { writes: 0, written_bytes: 0, ..sizes }
 }

@@ -1,5 +1,8 @@
 //! A running replica and its twin among scripted peers.
 //!
+//! A replica is a member's consensus state machine. Its twin is a second replica that is freshly
+//! opened from the same log, so a difference shows behaviour that a restart would change.
+//!
 //! Both get the same inputs at the same times, and must have the same outputs and timers. The peers
 //! keep no state: a follower grants and acknowledges everything, and a leader extends the member's
 //! own log. So every script is valid, whatever the member does.
@@ -20,7 +23,7 @@ use super::fields;
 use crate::world::factory::Factory;
 use crate::world::table::Content;
 
-/// Outputs and timers of a comparison that show a replica which never stops.
+/// Maximum number of outputs and timers in a comparison. More mean that a replica never stops.
 const STEPS_MAX: u32 = 1_000_000;
 
 /// The surroundings of the member. In the default, everything works and no peer leads.
@@ -62,7 +65,7 @@ pub(super) struct Peers<'a, F: Factory> {
     pub(super) difference: Option<String>,
     now: Time,
     /// When the member has last sent or answered a heartbeat.
-    led_at: Time,
+    last_heartbeat_at: Time,
     inbox: VecDeque<ReplicaInput>,
     store: Snapshot,
     steps: u32,
@@ -89,7 +92,7 @@ impl<'a, F: Factory> Peers<'a, F> {
             is_comparing: false,
             difference: None,
             now,
-            led_at: now,
+            last_heartbeat_at: now,
             inbox: VecDeque::new(),
             store: store.into(),
             steps: 0,
@@ -149,7 +152,7 @@ impl<'a, F: Factory> Peers<'a, F> {
 
     pub(super) fn give(&mut self, input: ReplicaInput) {
         self.inbox.push_back(input);
-        self.empty_inbox();
+        self.process_inbox();
     }
 
     /// Lets time pass from timer to timer.
@@ -158,7 +161,7 @@ impl<'a, F: Factory> Peers<'a, F> {
         let Config { heartbeat_interval, election_timeout, .. } = *self.config;
         while let Some(wake) = self.sides[0].replica.poll_timeout().filter(|wake| wake.at <= end) {
             // Each side draws its own election timeouts, so none of them may end.
-            let silence = wake.at.since(self.led_at);
+            let silence = wake.at.since(self.last_heartbeat_at);
             if self.is_comparing && silence + heartbeat_interval >= election_timeout {
                 self.give(ReplicaInput::HoldCampaign { is_held: true });
             }
@@ -172,10 +175,10 @@ impl<'a, F: Factory> Peers<'a, F> {
         self.now += time;
         self.sides.iter_mut().for_each(|side| side.replica.handle_timeout(self.now));
         self.drain_both();
-        self.empty_inbox();
+        self.process_inbox();
     }
 
-    fn empty_inbox(&mut self) {
+    fn process_inbox(&mut self) {
         while let Some(input) = self.inbox.pop_front() {
             self.sides.iter_mut().for_each(|side| side.replica.handle(self.now, input.clone()));
             self.drain_both();
@@ -196,7 +199,8 @@ impl<'a, F: Factory> Peers<'a, F> {
         running.into_iter().for_each(|output| self.execute(output));
     }
 
-    /// Plays one side's disk and state. Returns its outputs, without the counts since its start.
+    /// Takes all outputs of one replica, and answers it as its disk and its state would. Batch
+    /// numbers are zeroed in the outputs, because they count from the replica's start.
     fn drain(&mut self, side: usize) -> Vec<ReplicaOutput> {
         let Side { replica, written, applied } = &mut self.sides[side];
         let mut outputs = Vec::new();
@@ -239,7 +243,7 @@ impl<'a, F: Factory> Peers<'a, F> {
             ReplicaOutput::Send { message, .. } => {
                 use MessageType::{MsgHeartbeat, MsgHeartbeatResp};
                 if matches!(message.r#type(), MsgHeartbeat | MsgHeartbeatResp) && !message.reject {
-                    self.led_at = self.now;
+                    self.last_heartbeat_at = self.now;
                 }
                 self.inbox.extend(self.answer(&message).map(from_peer));
             }

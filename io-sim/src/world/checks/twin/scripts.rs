@@ -1,5 +1,9 @@
 //! The scripts by which a running replica is compared with its twins.
 //!
+//! A replica is a member's consensus state machine. A twin is a second replica that is freshly
+//! opened from the same log. A "calm" is a long time without faults, after which both must have
+//! forgotten all earlier events.
+//!
 //! ```text
 //!   running  --- calm --- script --- new leader --- calm --- script --- new leader --- calm
 //!   twin     open ------------------------------|open -----------------------------|open --
@@ -18,9 +22,9 @@ use quorate_proto::raftpb::{self, ConfState, Message, MessageType};
 use super::peers::Peers;
 use crate::world::factory::Factory;
 
-/// Election timeouts of calm that outlast the longest rest or back-off of a replica.
+/// Length of a calm in election timeouts. It exceeds the longest back-off of a replica.
 const CALM_ELECTIONS: u32 = 1_500;
-/// No member of a run has this ID, or one of the next.
+/// No member of a run has this ID or a slightly higher one.
 const UNKNOWN_PEER: u64 = 1 << 40;
 
 /// A name, and the events. At their start, the member follows the preferred peer.
@@ -48,7 +52,7 @@ impl<F: Factory> Peers<'_, F> {
         self.conditions.leader = Some(MemberId(UNKNOWN_PEER));
         self.pass_calm();
         self.conditions.leader = self.others.first().copied().or(self.conditions.leader);
-        self.hear_all();
+        self.hear_from_all_members();
     }
 
     /// Makes the running member one of three or five voters, so that every script fits it.
@@ -77,24 +81,24 @@ impl<F: Factory> Peers<'_, F> {
         self.begin_term(self.others[0]);
         self.write();
         self.pass_calm();
-        self.hear_all();
+        self.hear_from_all_members();
     }
 
     /// The pauses also make both sides tick at the same instants.
     fn pass_calm(&mut self) {
         for _ in 0..2 {
-            self.beat();
+            self.send_heartbeat();
             self.pause(CALM_ELECTIONS * self.config.election_timeout);
         }
     }
 
-    fn hear_all(&mut self) {
+    fn hear_from_all_members(&mut self) {
         // A member has also heard itself if one of its messages was misrouted.
         for peer in self.others.clone().into_iter().chain([self.config.member]) {
             self.receive(self.message(peer, MessageType::MsgHeartbeatResp));
         }
         (0..3).for_each(|_| self.tick());
-        self.beat();
+        self.send_heartbeat();
     }
 
     fn tell(&mut self, message: ToReplica) {
@@ -107,14 +111,14 @@ impl<F: Factory> Peers<'_, F> {
         Message { index: end.index.get(), log_term: end.term.get(), ..self.message(from, kind) }
     }
 
-    fn beat(&mut self) {
+    fn send_heartbeat(&mut self) {
         let Some(leader) = self.conditions.leader else { return };
         let commit = self.end().index.get();
         self.receive(Message { commit, ..self.message(leader, MessageType::MsgHeartbeat) });
     }
 
     fn tick(&mut self) {
-        self.beat();
+        self.send_heartbeat();
         self.pass(self.config.heartbeat_interval);
     }
 
@@ -240,7 +244,8 @@ impl<F: Factory> Peers<'_, F> {
         (0..3).for_each(|_| self.receive(request.clone()));
     }
 
-    /// The leader credits the member with an entry that it lacks.
+    /// The leader's heartbeat commits an entry that the member lacks, as after a rollback of the
+    /// member's disk.
     fn show_rollback(&mut self) {
         let commit = self.end().index.get() + 1;
         self.receive(Message { commit, ..self.message(self.others[0], MessageType::MsgHeartbeat) });

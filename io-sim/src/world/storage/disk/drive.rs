@@ -1,4 +1,8 @@
-//! A whole disk: executes a member's outputs for log and store, and says what follows from them.
+//! A whole disk: executes a member's writes to its log and its store, and returns the `DiskAction`s
+//! that the simulator must take as a result.
+//!
+//! The replica (consensus) writes the log, and the state (applied entries) writes the store. To
+//! "cut" the log is to drop its oldest entries. Times are in nanoseconds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,6 +31,7 @@ pub(crate) enum DiskOperation {
 
 /// A disk's request to the simulator.
 pub(crate) enum DiskAction {
+    /// Report this event to the oracles.
     Tell(Observation),
     ToReplica(ReplicaInput),
     ToState(StateInput),
@@ -34,7 +39,8 @@ pub(crate) enum DiskAction {
     Complete(DiskOperation, u64),
     /// The member halts with this message, and stays down for this time.
     Halt(String, u64),
-    /// The member has broken the contract with its shell: the oracle's name, and the text.
+    /// Report a violation, because the member has misused its disk: the oracle's name, and the
+    /// text.
     Object(&'static str, String),
 }
 
@@ -65,8 +71,8 @@ impl Disk {
         self.store.crash(self.pace.rng(), installed);
     }
 
-    /// Begins a fault of the disk. A stall ends at `healing` at the latest: the operations that it
-    /// delays complete at its end, even if faults end earlier.
+    /// Begins a fault of the disk. A stall is limited to `healing`, the time at which all faults
+    /// end, because the operations that it delays cannot be rescheduled later.
     pub(crate) fn harm(&mut self, fault: Fault, now: u64, healing: u64) {
         let end = |rest| now.saturating_add(rest).min(healing);
         match fault {
@@ -118,7 +124,8 @@ impl Disk {
         actions
     }
 
-    /// Lets the log begin at a position.
+    /// Drops the log's entries up to `metadata`. It is a violation if they are not yet durable in
+    /// the store.
     pub(crate) fn cut(&mut self, member: MemberId, metadata: SnapshotMetadata) -> DiskAction {
         let index = metadata.index;
         let stored = self.stored;

@@ -71,19 +71,19 @@ impl Pace {
 
     /// Time at which a sync started now completes; `None` on a hung disk.
     pub fn synced_at(&mut self, now: u64, medium: Medium) -> Option<u64> {
-        let rest = *self.rng.pick(&FSYNC_US) * MICROSECOND;
-        self.complete(now, rest, medium)
+        let duration = *self.rng.pick(&FSYNC_US) * MICROSECOND;
+        self.completion_time(now, duration, medium)
     }
 
     /// Time at which a write started now completes; `None` on a hung disk.
     pub fn written_at(&mut self, now: u64, medium: Medium) -> Option<u64> {
-        let rest = self.rng.between(10, 60) * MICROSECOND;
-        self.complete(now, rest, medium)
+        let duration = self.rng.between(10, 60) * MICROSECOND;
+        self.completion_time(now, duration, medium)
     }
 
     /// Time at which a small file beside the log is durable; `None` on a hung disk.
     pub(crate) fn file_replaced_at(&self, now: u64) -> Option<u64> {
-        self.complete(now, 2 * FSYNC_US[0] * MICROSECOND, Medium::Log)
+        self.completion_time(now, 2 * FSYNC_US[0] * MICROSECOND, Medium::Log)
     }
 
     /// Makes all operations take `percent` of their normal time.
@@ -130,14 +130,15 @@ impl Pace {
         &mut self.rng
     }
 
-    fn complete(&self, now: u64, rest: u64, medium: Medium) -> Option<u64> {
+    fn completion_time(&self, now: u64, duration: u64, medium: Medium) -> Option<u64> {
         let begins = now.max(self.stalled_until[medium as usize]);
-        let at = begins + rest * self.slow_percent / 100;
+        let at = begins + duration * self.slow_percent / 100;
         (!self.hung).then_some(at)
     }
 }
 
-/// Number of `pending` steps that survive a crash: often none or all, otherwise any number.
+/// Draws how many of `pending` unsynced writes survive a crash: often none or all, otherwise any
+/// number.
 fn kept(pending: usize, rng: &mut Rng) -> usize {
     match rng.below(4) {
         0 => 0,

@@ -1,8 +1,9 @@
 //! A disk's free space, and the core's budget for it.
 //!
-//! Work besides the log runs in one step, but asks for each of its pieces, and other programs may
-//! take space before and between them. The oracle `space` checks that the work never fills the
-//! disk, and that work which a member can do without never makes it low.
+//! `Work` is any writing other than to the log, such as a defragmentation. It takes no simulated
+//! time, but it asks the budget before each of its pieces, and other programs may take space before
+//! and between the pieces. The oracle `space` checks that work never fills the disk, and that
+//! optional work never makes the disk "low", that is, leaves less than `RESERVE_BYTES` free.
 
 use quorate_core::disk_budget::{
     DefragmentationSchedule, Disk, DiskBudget, RESERVE_BYTES, StoreSize, Work,
@@ -21,9 +22,9 @@ const PIECES: u64 = 8;
 pub(crate) struct Space {
     budget: DiskBudget,
     schedule: DefragmentationSchedule,
-    /// Bytes that other programs leave for longer than a step.
+    /// Free bytes, apart from what other programs take briefly during one `write`.
     free: u64,
-    /// The store's size at the last look.
+    /// The store's size at the last call of `begins_defragmentation`.
     size: StoreSize,
 }
 
@@ -60,7 +61,8 @@ impl Space {
         self.budget.observe(disk(self.free))
     }
 
-    /// Whether the store begins a defragmentation by itself, whose end must then be told.
+    /// Updates the store's size, and returns whether an automatic defragmentation begins. If so,
+    /// the caller must call `end_defragmentation`.
     pub(crate) fn begins_defragmentation(
         &mut self,
         now: Time,
@@ -80,8 +82,9 @@ impl Space {
         self.schedule.check_invariants();
     }
 
-    /// Writes as much as a store of `bytes` has, while other programs take space as `others`
-    /// decides. Returns whether the work was completed; the error is the oracle's objection.
+    /// Simulates the writes of `work` on a store of size `bytes`. With `others`, other programs
+    /// take random amounts of space meanwhile. Returns whether the work was completed; an error
+    /// describes a violation.
     pub(crate) fn write(
         &mut self,
         now: Time,
@@ -90,17 +93,18 @@ impl Space {
         mut others: Option<Rng>,
     ) -> Result<bool, String> {
         let piece = bytes * SCALE / PIECES;
-        let mut squeeze = |free: u64, one_in| match &mut others {
+        let mut free_after_others = |free: u64, one_in| match &mut others {
             Some(rng) => match rng.below(one_in) {
                 0 => free.min(rng.below(3 * RESERVE_BYTES + PIECES * piece)),
                 _ => free,
             },
             None => free,
         };
+        // Called for its effect: the budget learns the current free space.
         self.is_low();
-        let mut free = squeeze(self.free, 2);
+        let mut free = free_after_others(self.free, 2);
         let is_optional = matches!(work, Work::AutomaticDefragmentation | Work::Diagnostics);
-        let least = if is_optional && free >= RESERVE_BYTES { RESERVE_BYTES } else { 0 };
+        let free_min = if is_optional && free >= RESERVE_BYTES { RESERVE_BYTES } else { 0 };
         let knows_size =
             matches!(work, Work::AutomaticDefragmentation | Work::RequestedDefragmentation);
         let expected = if knows_size { PIECES * piece } else { 0 };
@@ -109,12 +113,12 @@ impl Space {
         };
         let mut is_complete = true;
         for _ in 0..PIECES {
-            free = squeeze(free, 2 * PIECES);
+            free = free_after_others(free, 2 * PIECES);
             if self.budget.extend(now, claim, disk(free), piece).is_err() {
                 is_complete = false;
                 break;
             }
-            if free < piece + least {
+            if free < piece + free_min {
                 return Err(format!("{work:?} writes {piece} bytes while only {free} are free"));
             }
             free -= piece;

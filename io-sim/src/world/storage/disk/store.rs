@@ -1,4 +1,8 @@
 //! The store's part of the disk: batches are atomic, ordered, and durable once synced.
+//!
+//! A batch is queued, then executed (visible to readers) in a group with the other queued batches,
+//! then synced. Each batch carries an epoch, the number of snapshots installed before it was made.
+//! Batches of an older epoch are dropped, because a snapshot has replaced their base.
 
 use std::collections::VecDeque;
 
@@ -21,7 +25,7 @@ pub struct Store {
     unsynced: VecDeque<Batch>,
     /// Batches not yet executed.
     queue: VecDeque<Batch>,
-    /// Number of snapshots installed in this run.
+    /// Number of snapshots installed since the member's last start.
     epoch: u64,
     /// The current sync: how many of `unsynced` it covers, and what becomes durable.
     syncing: Option<(usize, Synced, Content)>,
@@ -126,8 +130,8 @@ impl Store {
         self.syncing = None;
     }
 
-    /// Loses power. The synced content survives with a prefix of the later batches; or a snapshot
-    /// that was just installed.
+    /// Loses power. The synced content and a random prefix of the later batches survive, unless
+    /// `installed` has a snapshot, which then replaces them.
     pub fn crash(&mut self, rng: &mut Rng, installed: Option<Content>) {
         let epoch = self.epoch;
         let after = self.unsynced.drain(..).chain(self.queue.drain(..));
@@ -154,7 +158,8 @@ impl Store {
         let lost = self.durable.lose(table, how, share);
         self.content = self.durable.clone();
         if lost > 0 {
-            // The member has run since an earlier loss, which was of rows that it can do without.
+            // This may overwrite the copy from an earlier loss. The member has run since then, so
+            // it does not need the rows that were lost at that time.
             self.undamaged = Some(undamaged);
         }
         lost
