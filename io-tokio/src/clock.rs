@@ -1,4 +1,4 @@
-//! The shell's clock: the system's monotonic clock, with the core's types.
+//! The production server's clock: the system's monotonic clock, with the core's time types.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -21,7 +21,7 @@ impl Clock {
         Time::ZERO + self.origin.elapsed()
     }
 
-    /// Returns how long to wait for `wake`; `None` means without end.
+    /// Returns how long to wait for `wake`; `None` means indefinitely.
     pub fn until(&self, wake: Option<Wake>) -> Option<Duration> {
         wake.map(|wake| wake.at.since(self.now()))
     }

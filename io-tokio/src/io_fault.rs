@@ -1,4 +1,4 @@
-//! Words the failure of a file operation for operators.
+//! Describes the failure of a file operation for operators.
 
 use std::io;
 use std::path::Path;

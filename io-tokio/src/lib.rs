@@ -1,4 +1,5 @@
-//! The production shell: the same core with real sockets, a real disk and a real clock.
+//! The production *shell*, which provides I/O to the deterministic core: real sockets, a real disk
+//! and a real clock.
 //!
 //! ```
 //! use quorate_io_tokio::cli::settings::Settings;

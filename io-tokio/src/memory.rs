@@ -42,7 +42,7 @@ fn left(used: u64, limit: u64) -> Memory {
     }
 }
 
-/// Measures memory without end, and reports changes to the core.
+/// Measures memory for as long as the member runs, and reports changes to the core.
 pub(crate) async fn watch(limit: Option<u64>, core: &CoreHandle) {
     let Some(limit) = limit else { return std::future::pending().await };
     let mut reported = Memory::default();

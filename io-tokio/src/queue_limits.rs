@@ -16,9 +16,10 @@
 //!
 //! The queues between the loops have no capacity of their own: sending never waits, so full queues
 //! cannot deadlock the loops. The state machines bound their content: committed entries on their
-//! way to `State` by `APPLY_BYTES_MAX`, proposals and barriers by `PENDING_REQUESTS_MAX` and
-//! `PENDING_READS_MAX`, batches for the log by `UNCOMMITTED_BYTES_MAX`, batches for the store by
-//! `Config::store_lag_bytes_max`. Each loop takes all waiting messages in one turn.
+//! way to `State` by `APPLY_BYTES_MAX`, proposals and ReadIndex requests by `PENDING_REQUESTS_MAX`
+//! and `PENDING_READS_MAX`, batches for the log by `UNCOMMITTED_BYTES_MAX`, batches for the store
+//! by `Config::store_lag_bytes_max`. Each loop takes all waiting messages in one iteration, a
+//! *turn*.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -31,8 +32,9 @@ pub const PEER_QUESTIONS_MAX: usize = 8_192;
 /// Frames that wait in a watch stream. The state machine's limit for frames with events is lower,
 /// which leaves room for answers to create and cancel requests.
 pub const STREAM_FRAMES_MAX: usize = 1_024;
-/// Frames sent to the client before the state machine gets credit for them. Far below the state
-/// machine's limit, so that it never stalls on frames that are already sent.
+/// Frames (watch responses) sent to the client before the state machine is told that it may send as
+/// many more. Far below the state machine's limit, so that it never stalls on frames that are
+/// already sent.
 pub const STREAM_CREDIT_FRAMES: usize = 32;
 /// Bytes sent to the client before the state machine gets credit for them.
 pub const STREAM_CREDIT_BYTES: usize = quorate_core::limits::STREAM_BYTES_MAX / 4;

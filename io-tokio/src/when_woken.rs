@@ -1,7 +1,7 @@
-//! Polls a future only after it has asked for that.
+//! Polls a future only after its waker was called.
 //!
-//! A task that waits for rare things beside its work, such as a connection for the server's end,
-//! would otherwise poll them all for each call.
+//! A task may wait for rare events beside its work, as a connection waits for the server's
+//! shutdown. Without this wrapper, it would poll all those futures again for each call.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ pub(crate) struct WhenWoken<F> {
 
 /// The waker that the inner future gets.
 struct FlagWaker {
-    has_rung: AtomicBool,
+    is_woken: AtomicBool,
     task: Waker,
 }
 
 impl Wake for FlagWaker {
     fn wake(self: Arc<Self>) {
-        self.has_rung.store(true, Ordering::Release);
+        self.is_woken.store(true, Ordering::Release);
         self.task.wake_by_ref();
     }
 }
@@ -45,9 +45,9 @@ impl<F: Future + Unpin> Future for WhenWoken<F> {
         let Self { future, alarm } = &mut *self;
         alarm.take_if(|alarm| !alarm.task.will_wake(cx.waker()));
         let alarm = alarm.get_or_insert_with(|| {
-            Arc::new(FlagWaker { has_rung: AtomicBool::new(true), task: cx.waker().clone() })
+            Arc::new(FlagWaker { is_woken: AtomicBool::new(true), task: cx.waker().clone() })
         });
-        if !alarm.has_rung.swap(false, Ordering::AcqRel) {
+        if !alarm.is_woken.swap(false, Ordering::AcqRel) {
             return Poll::Pending;
         }
         Pin::new(future).poll(&mut Context::from_waker(&Waker::from(Arc::clone(alarm))))
@@ -70,7 +70,7 @@ mod tests {
             inner_waker.replace(cx.waker().clone());
             Poll::<()>::Pending
         }));
-        let task = || Arc::new(FlagWaker { has_rung: false.into(), task: Waker::noop().clone() });
+        let task = || Arc::new(FlagWaker { is_woken: false.into(), task: Waker::noop().clone() });
         let first = task();
         let second = task();
         let wakers = [&first, &second].map(|task| Waker::from(Arc::clone(task)));
@@ -80,9 +80,9 @@ mod tests {
         };
         assert_eq!([polls_after(0), polls_after(0)], [1, 1]);
         inner_waker.borrow().wake_by_ref();
-        assert!(first.has_rung.load(Ordering::Acquire));
+        assert!(first.is_woken.load(Ordering::Acquire));
         assert_eq!([polls_after(0), polls_after(0), polls_after(1)], [2, 2, 3]);
         inner_waker.borrow().wake_by_ref();
-        assert!(second.has_rung.load(Ordering::Acquire));
+        assert!(second.is_woken.load(Ordering::Acquire));
     }
 }

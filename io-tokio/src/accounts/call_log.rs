@@ -1,4 +1,5 @@
-//! Logs refused and slow calls with their senders, at a rate that no client can raise.
+//! Logs refused and slow calls with their senders, at a rate that no client can raise. A *slice* is
+//! the interval at which the usage figures are rotated.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,5 +1,9 @@
 //! Counts what each client of this member does, and keeps the last hour.
 //!
+//! Calls are counted in *slices* of five seconds. The last two slices give the current rates. Older
+//! slices are merged into minutes, which keep only the *heaviest* clients: those with the largest
+//! share of any figure.
+//!
 //! ```text
 //!   calls --> a shard for each thread --5 s--> two slices: the rates --> minutes: the heaviest
 //! ```
@@ -36,7 +40,7 @@ use crate::mutex::Mutex;
 pub(crate) const SLICE: Duration = Duration::from_secs(5);
 const MINUTE: Duration = Duration::from_secs(60);
 pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
-/// As many as there are threads for clients at most.
+/// One shard for each thread that serves clients, of which there are at most this many.
 const SHARDS: usize = 4;
 const USER_AGENT_BYTES_MAX: usize = 96;
 
@@ -50,7 +54,8 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Leaves out the port: a client that connects anew is still the same.
+    /// Identifies the client. The port is left out, so that a client that reconnects is still the
+    /// same.
     pub(crate) fn client(&self) -> Client {
         Client {
             address: self.address.map(|address| address.ip()),
@@ -69,7 +74,7 @@ impl Origin {
         whole.get(..USER_AGENT_BYTES_MAX).unwrap_or(whole)
     }
 
-    /// Stands for its [`client`](Self::client), and needs no memory.
+    /// A hash that stands for its [`client`](Self::client), and is computed without allocating.
     fn key(&self) -> u64 {
         use std::hash::BuildHasher as _;
         let address = self.address.map(|address| address.ip());
@@ -83,7 +88,8 @@ impl Origin {
 pub(crate) struct Accounts {
     shards: [Mutex<Period>; SHARDS],
     past: Mutex<PastPeriods>,
-    /// Held while the past is summed up, so that others wait for that without a thread.
+    /// Held while the past periods are summed up. It is an asynchronous lock, so that waiting for
+    /// it blocks no thread.
     pub(crate) summing: Arc<tokio::sync::Mutex<()>>,
     pub(crate) limiter: Mutex<Limiter>,
     pub(crate) log: CallLog,

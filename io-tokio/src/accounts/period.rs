@@ -1,4 +1,5 @@
-//! The figures of one span of time.
+//! The usage figures of one span of time, by client and by key prefix. A client is *heavy* if it
+//! has a large share of any figure.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -11,14 +12,15 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::summary::{ClientPrefixes, add_load, largest_share, row};
 use super::{Origin, shorten};
 
-/// With so many clients, the lighter half is dropped.
+/// When this many clients are known, the lighter half is dropped.
 const CLIENTS_MAX: usize = 512;
-/// The clients that are kept of a minute that has ended.
+/// The number of clients that are kept for a minute that has ended.
 const KEPT_CLIENTS: usize = 96;
-/// A prefix with one part in so many of the writes is kept.
+/// A prefix is kept if it has at least `1 / WRITE_PARTS` of the writes.
 const WRITE_PARTS: usize = 128;
 const CLIENT_PREFIX_BYTES_MAX: usize = 80;
-/// A busy client's prefixes count one small call in so many, with that weight.
+/// For a busy client, only one in `SAMPLE` small calls is counted by prefix, with the weight
+/// `SAMPLE`.
 const SAMPLE: u64 = 32;
 const SMALL_BYTES_MAX: u64 = 16 << 10;
 
@@ -74,7 +76,8 @@ impl Period {
         let calls = account.load.calls;
         let bytes = load.read_bytes + load.written_bytes;
         let weight = if calls <= SAMPLE || bytes > SMALL_BYTES_MAX { 1 } else { SAMPLE };
-        // A hash, because a client may repeat its calls in a cycle.
+        // Calls are sampled by a hash, because every n-th call could always hit the same step of a
+        // client's cycle.
         let is_sampled = weight == 1 || xxh3_64(&calls.to_le_bytes()).is_multiple_of(SAMPLE);
         if let Some(prefix) = main.filter(|_| is_sampled).map(KeyAccess::prefix) {
             let prefix = prefix.get(..CLIENT_PREFIX_BYTES_MAX).unwrap_or(prefix);
@@ -114,7 +117,7 @@ impl Period {
         self.writes.shrink();
     }
 
-    /// Only the calls and bytes a second, if it has lasted so long.
+    /// Returns only the rates of calls and bytes per second, given that the period lasted `span`.
     pub(super) fn rates(&self, span: Duration) -> ClientsResponse {
         let rate = |count: u64| (count as f64 / span.as_secs_f64().max(1.0)).round() as u64;
         let rates = |load: &Load| Load {

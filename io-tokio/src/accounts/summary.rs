@@ -11,15 +11,15 @@ use super::shorten;
 /// The prefixes that one client uses most.
 pub(super) type ClientPrefixes = PrefixUses<4>;
 
-/// Each figure has the least total of which a share is taken: the only client with one refusal, or
-/// with one watch, is not the heaviest.
+/// Lists the figures, each with a minimum for the total from which shares are computed. Without it,
+/// the only client with one refusal, or with one watch, would count as the heaviest.
 macro_rules! figures {
     ($($figure:ident: $least:expr,)*) => {
         pub(super) fn add_load(sum: &mut Load, more: &Load) {
             *sum = Load { $($figure: sum.$figure.saturating_add(more.$figure),)* };
         }
 
-        /// A client matters if it stands out in any one figure.
+        /// Returns the client's largest share of any one figure, by which clients are ranked.
         pub(super) fn largest_share(load: &Load, total: &Load) -> u64 {
             0 $(.max(share(load.$figure, total.$figure.max($least))))*
         }
@@ -77,7 +77,8 @@ pub(crate) fn merge_clients(
         let (load, prefixes, last_refusal) = figures;
         let load = Some(load);
         let mut prefixes = prefixes.into_list();
-        // A small rest without a common prefix would look like a list of the whole store.
+        // A last row with an empty prefix holds the small remainder. It is dropped, because it
+        // would look like a read of the whole store.
         if prefixes.len() > 1 {
             prefixes.pop_if(|it| it.prefix.is_empty());
         }

@@ -1,4 +1,8 @@
 //! The core's [`Bucket`], on S3 or a folder.
+//!
+//! A *timeline* holds the objects of one cluster's history, in a folder of its own. A *heartbeat*
+//! is the object by which a leader confirms that the backup is complete up to some time. *Foreign*
+//! objects are those that no member writes.
 
 use std::sync::{Arc, mpsc};
 
@@ -11,7 +15,7 @@ use super::envelope::{self, Key};
 use super::location::Location;
 use super::store::Store;
 
-/// Threads that read and open objects ahead of their consumer.
+/// Threads that download and decode objects ahead of their consumer.
 const READERS: usize = 4;
 /// The most objects in a [`Listing`].
 const LISTED_MAX: usize = 2_000_000;
@@ -99,7 +103,7 @@ impl BucketRead for ObjectBucket {
             let bucket = self.clone();
             let (sender, bodies) = mpsc::sync_channel(1);
             let read = move || own.iter().all(|name| sender.send(bucket.get_one(name)).is_ok());
-            // Without the thread, the channel is closed.
+            // If the thread cannot start, its channel closes, and `next` below reports that.
             drop(std::thread::Builder::new().name("backup-reader".into()).spawn(read));
             bodies
         };

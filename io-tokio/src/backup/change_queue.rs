@@ -8,8 +8,8 @@ use quorate_core::backup::{Change, Leadership, SEGMENT_BYTES};
 use super::service::Message;
 use crate::mutex::Mutex;
 
-/// A fuller queue is emptied when more changes arrive. The backup's state machine notices the gap
-/// from those changes.
+/// If the queue holds more than this, it is emptied when more changes arrive. The backup's state
+/// machine detects the resulting gap when it gets the later changes.
 const QUEUE_BYTES_MAX: u64 = 16 * SEGMENT_BYTES;
 
 /// What the backup's thread has not taken yet.
@@ -34,7 +34,8 @@ impl ChangeQueue {
         Self { queued: Arc::default(), service }
     }
 
-    /// Adds the changes of one turn of the state, and gives them the time of day.
+    /// Adds the changes from one iteration of the state's loop, and stamps them with the time of
+    /// day.
     pub(super) fn push(&self, mut changes: Vec<Change>, leads: Option<Leadership>) {
         let time_ms = super::now_ms();
         changes.iter_mut().for_each(|change| change.time_ms = time_ms);

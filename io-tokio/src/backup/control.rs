@@ -22,7 +22,8 @@ impl Control {
         self.0.lock().health
     }
 
-    /// Asks for a base. The thread sees that with its next heartbeat at the latest.
+    /// Asks for a new *base*, a full copy of the store. The backup's thread notices the request at
+    /// its next heartbeat at the latest.
     pub(crate) fn ask_for_base(&self) {
         let mut shared = self.0.lock();
         shared.is_base_wanted |= shared.health.is_some();

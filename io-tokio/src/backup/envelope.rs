@@ -48,8 +48,8 @@ impl Key {
         Self::derive(&content).map_err(wrong)
     }
 
-    /// Derives a key from the content of its file. Editors may add a byte order mark or line ends
-    /// to a text, which therefore do not count.
+    /// Derives a key from the content of its file. If that is text, a byte order mark and
+    /// surrounding white space are ignored, because editors may add them.
     pub fn derive(content: &[u8]) -> Result<Self, String> {
         let text = str::from_utf8(content).map(|it| it.trim_start_matches('\u{feff}').trim());
         let secret = text.map_or(content, str::as_bytes);
@@ -64,7 +64,7 @@ impl Key {
         Ok(Self { cipher: LessSafeKey::new(key), id: id.max(1) })
     }
 
-    /// Tells a key from others; 0 for none.
+    /// Returns an ID that distinguishes the key from others; 0 for no key.
     pub fn id(key: Option<&Self>) -> u32 {
         key.map_or(0, |key| key.id)
     }

@@ -1,4 +1,5 @@
-//! The machine that a backup runs on: it says whose the backup is, and can be told to stop.
+//! The machine that a backup runs on. Its secret and addresses identify the backup's *owner*, the
+//! cluster that writes it. Its lifecycle can be told to stop the member.
 
 use std::sync::Arc;
 
@@ -25,10 +26,10 @@ pub(crate) struct Host {
 }
 
 impl Addresses {
-    /// The machine as it is now. Its secret may change while it runs.
+    /// Returns the owner that this machine represents now. Its secret may change while it runs.
     pub(crate) fn owner(&self, dialer: &Dialer, facts: Option<&Facts>) -> Owner {
         let text = dialer.secret_fingerprints();
-        // Each fingerprint follows the word for its place in a rotation.
+        // In the text, each fingerprint follows a label for its role in a rotation of secrets.
         let secrets: Vec<&str> =
             text.split(',').filter_map(|secret| secret.split_whitespace().last()).collect();
         Owner::new(&secrets, &self.own, &self.join, facts)

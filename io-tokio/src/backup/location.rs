@@ -94,7 +94,7 @@ impl S3 {
         let region = region.unwrap_or_else(|| "us-east-1".into());
         let endpoint = self.endpoint.clone().or(first(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
         let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
-        // Signatures cover the spelling of this parser, which leaves out a usual port.
+        // Signatures cover the URL as this parser writes it, which omits a default port.
         let mut url = url::Url::parse(&endpoint)
             .ok()
             .filter(|it| ["http", "https"].contains(&it.scheme()) && !it.authority().contains('@'))

@@ -1,4 +1,5 @@
-//! Continuous backup: the shell around [`quorate_core::backup`].
+//! Continuous backup: the threads and the I/O around [`quorate_core::backup`]. The *backlog* is a
+//! local folder for changes that wait for the bucket.
 //!
 //! ```text
 //!   state's thread             backup's thread          three workers

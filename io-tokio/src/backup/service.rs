@@ -1,7 +1,11 @@
-//! Runs the backup's machine on a thread, and its jobs on three more.
+//! Runs the backup's state machine on a thread, and its jobs on three more.
+//!
+//! A *timeline* holds the objects of one cluster's history. A *base* is a full copy of the store. A
+//! *heartbeat* is an object by which the leader confirms that the backup is complete up to some
+//! time. The *backlog* is a local folder for changes that wait for the bucket.
 //!
 //! A job that panics has failed, and is tried again. A panic of the state machine ends the member:
-//! a new machine in the same term would take the old one's heartbeats for those of a copied
+//! a new state machine in the same term would take the old one's heartbeats for those of a copied
 //! cluster.
 
 use std::io;
@@ -31,13 +35,15 @@ use crate::logging::LastLogged;
 use crate::metrics::Metrics;
 use crate::units::show_duration;
 
-/// The folder of the backlog, in the member's.
+/// The name of the backlog's folder, within the member's folder.
 const BACKLOG: &str = "backup-backlog";
-/// Time for which changes gather, so that a busy state does not wake this thread at each turn.
+/// How long changes are collected before they are taken, so that a busy state machine does not wake
+/// this thread for each batch.
 const GATHER: Duration = Duration::from_millis(40);
 /// Interval of the metrics while changes wait.
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
-/// Time that the last uploads have when the member stops, and then its workers to end.
+/// When the member stops: how long the last uploads may take, and then how long the workers have to
+/// end.
 const STOP_MAX: Duration = Duration::from_secs(5);
 const WORKERS_END_MAX: Duration = Duration::from_millis(300);
 /// Names and niceness of the workers, in the order of `Worker`.
@@ -70,7 +76,7 @@ pub(crate) struct RunningBackup {
 }
 
 impl Service {
-    /// Checks the settings of the member whose folder this is. The bucket may be away.
+    /// Checks the settings of the member whose folder this is. The bucket need not be reachable.
     pub(crate) fn open(
         settings: &BackupSettings,
         control: &Control,
@@ -235,9 +241,10 @@ impl Driver {
         }
     }
 
-    /// Passes the time of day and the queued changes on. Returns the time.
+    /// Passes the time of day and the queued changes to the state machine. Returns the monotonic
+    /// time.
     fn take_news(&mut self) -> Time {
-        // The clock is read last, so that no change is later.
+        // The clock is read after the queue is taken, so that no change has a later time.
         let (changes, leads) = self.service.queue.take();
         let now = self.clock.now();
         self.leads = leads.is_some();

@@ -47,8 +47,8 @@ impl BoltFile {
         Ok(this)
     }
 
-    /// Opens the file of a running etcd, for a few small buckets. etcd soon uses their pages
-    /// again, so read at once, and open the file anew after an error.
+    /// Opens the file of a running etcd, to read a few small buckets. etcd soon reuses their pages,
+    /// so read at once, and reopen the file after an error.
     #[cfg(feature = "internal")]
     pub fn open_in_use(path: &Path) -> Result<Self, StorageFault> {
         let file = File::open(path).map_err(|e| fault("cannot open", path, &e))?;

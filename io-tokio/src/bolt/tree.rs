@@ -142,7 +142,8 @@ impl Tree {
         }
         let above = &mut self.levels[level + 1];
         if above.elements.len() > CHILDREN_MIN && !above.fits(&key, &[]) {
-            // The new child may be the last one, so the next branch begins with its neighbour.
+            // The new child may be the last one. Its neighbour moves to the next branch with it, so
+            // that the new branch has at least two children.
             let (neighbour, its_key) = above.pop_child();
             self.close(level + 1, pages);
             self.levels[level + 1].push(neighbour, &its_key, &[]);

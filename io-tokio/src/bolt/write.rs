@@ -23,7 +23,8 @@ const PAGES_FIRST: u64 = 2;
 /// An even number: etcd's first change of the file then overwrites the second meta page, so a crash
 /// during that write leaves the first one.
 const TXID: u64 = 2;
-/// The version of a cluster that has not heard from all members. etcd opens no storage of it.
+/// The version of a cluster that has not yet heard from all members. etcd refuses to open a
+/// database with this storage version.
 const UNDECIDED: &str = "3.0.0";
 
 /// An iterator over the bytes of a database, in pieces. Reading rows blocks.
@@ -123,8 +124,8 @@ pub fn as_etcds(rows: &Arc<dyn StateRead>) -> Result<Overlay, StorageFault> {
     let own = schema::own_meta();
     let name = schema::meta::STORAGE_VERSION;
     let stored = rows.get(Table::Meta, name.as_bytes())?;
-    // etcd's storage follows the cluster's version, also downwards, but a stored row is only the
-    // one that came from etcd.
+    // In etcd, the storage version follows the cluster's version, even in a downgrade. The stored
+    // row is only what came from etcd, so the cluster's version is preferred.
     let clusters = rows.get(Table::Cluster, b"clusterVersion")?.filter(|it| it != UNDECIDED);
     let version = clusters.or(stored).unwrap_or(Bytes::from_static(CLUSTER_VERSION.as_bytes()));
     let changed = own.map(|name| (name, None)).chain([(name, Some(version))]);
@@ -137,7 +138,8 @@ pub fn as_etcds(rows: &Arc<dyn StateRead>) -> Result<Overlay, StorageFault> {
     Ok(Overlay::new(Arc::clone(rows), changed.map(write).chain(leases)))
 }
 
-/// The rows of [`as_etcds`], with the limits, the quota and the retired names.
+/// The rows of [`as_etcds`], plus the settings that a restore keeps: client limits, the quota, and
+/// the names of retired machines.
 pub(crate) fn as_saved(rows: &Arc<dyn StateRead>) -> Result<Overlay, StorageFault> {
     Ok(Overlay::new(Arc::new(as_etcds(rows)?), schema::kept_settings(rows.as_ref())?))
 }
@@ -182,7 +184,7 @@ impl RowPass {
     fn read(&mut self, table: Table) -> Result<bool, StorageFault> {
         let mut bytes = 0;
         let mut next = None;
-        let mut misfit = None;
+        let mut invalid_key_bytes = None;
         let tree = &mut self.tree;
         let pages = &mut self.pages;
         self.rows.scan(table, &self.from, &[], &mut |key, value| {
@@ -191,14 +193,14 @@ impl RowPass {
                 return ControlFlow::Break(());
             }
             if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
-                misfit = Some(key.len());
+                invalid_key_bytes = Some(key.len());
                 return ControlFlow::Break(());
             }
             bytes += key.len() + value.len();
             tree.push(0, key, value, pages);
             ControlFlow::Continue(())
         })?;
-        if let Some(bytes) = misfit {
+        if let Some(bytes) = invalid_key_bytes {
             return Err(StorageFault::new(format!(
                 "a key of {bytes} bytes in {} does not fit into etcd's format",
                 table.name()

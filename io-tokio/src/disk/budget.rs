@@ -1,10 +1,10 @@
 //! Measures disks for the core's [`DiskBudget`], which decides who may write to them.
 //!
-//! A process has one budget: its log files are opened before its member exists, and all its members
-//! share the machine's disks.
+//! A process has one budget: its logging output is opened before its member exists, and all its
+//! members share the machine's disks.
 //!
-//! Invariant: nothing is measured or logged under the budget's lock. A disk may hang, and the log
-//! asks the budget too.
+//! Invariant: nothing is measured or logged under the budget's lock. A disk may hang, and writing a
+//! log line asks the budget too.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,8 @@ use quorate_core::time::Time;
 
 use crate::mutex::Mutex;
 
-/// Least size of the pieces that are asked for, so that small writes need no system call.
+/// Space is requested from the budget in pieces of at least this size, so that small writes need no
+/// system call to measure the disk.
 const PIECE_BYTES: u64 = 256 << 10;
 
 static BUDGET: LazyLock<Mutex<DiskBudget>> = LazyLock::new(Mutex::default);
@@ -61,7 +62,7 @@ pub(crate) struct SpaceClaim {
 }
 
 impl SpaceClaim {
-    /// Begins work that expects to write so many bytes; 0 if it does not know.
+    /// Begins work that expects to write `expected` bytes, or 0 if the amount is unknown.
     pub(crate) fn begin(work: Work, folder: &Path, expected: u64) -> Result<Self, NoSpace> {
         let id = measure(folder).map(|disk| budget().begin(now(), work, disk, expected));
         Ok(Self { id: id.transpose()?, folder: folder.to_path_buf(), credit: 0 })

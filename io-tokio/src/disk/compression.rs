@@ -7,11 +7,11 @@ use zstd::bulk::{Compressor, Decompressor};
 
 /// zstd's level; decision 017 compares it with others.
 const LEVEL: i32 = 1;
-/// Compression must save this fraction (1/8) of a block.
+/// A block is stored compressed only if that saves more than `1 / SAVED_PART` of its size.
 const SAVED_PART: usize = 8;
-/// Maximum number of blocks that are not tried after one that did not compress.
+/// After a block that did not compress, up to this many blocks are stored without trying.
 const SKIPPED_MAX: u32 = 15;
-/// Size of a sample, of which there is one in 16 times as many bytes.
+/// Size of a sample. One sample is taken from every `16 * SAMPLE_BYTES` bytes of a large object.
 const SAMPLE_BYTES: usize = 32 << 10;
 
 thread_local! {
@@ -52,8 +52,8 @@ impl Compression {
     }
 }
 
-/// Compresses an object of a backup. A large one must have a sample that loses a third: for less,
-/// the processor time is not well spent.
+/// Compresses an object of a backup. A large object is compressed only if one of its samples
+/// shrinks by a third: a smaller gain is not worth the processor time.
 pub(crate) fn compress_large(bytes: &[u8]) -> Option<Vec<u8>> {
     let pays = |piece: &[u8]| {
         let sample = &piece[..piece.len().min(SAMPLE_BYTES)];

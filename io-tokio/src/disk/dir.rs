@@ -13,9 +13,9 @@ use super::first_log::FirstLog;
 use super::identity::IdentityFile;
 use super::{create_folder, fault, sync_folder, sync_parent, unfinished, wal};
 
-/// How long to wait for another process before saying so.
+/// How long to wait for another process's lock before a warning is logged.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often to look meanwhile.
+/// Interval of attempts to take the lock.
 const LOCK_POLL: Duration = Duration::from_millis(50);
 
 /// Gets the time waited for a lock so far, and returns whether to stop waiting.
@@ -149,7 +149,8 @@ impl DataDir {
         FirstLog::beside(&self.wal)
     }
 
-    /// The store's folder; it holds one folder for each generation.
+    /// The store's folder. It holds one folder for each *generation*, a complete version of the
+    /// store.
     pub fn store(&self) -> PathBuf {
         self.member.join("store")
     }
@@ -168,8 +169,9 @@ fn refuse_etcd_directory(path: &Path) -> Result<(), StorageFault> {
     )))
 }
 
-/// A member that was adopted from etcd has its log in the data directory. The one in `--wal-dir`
-/// may still be etcd's, which needs it to go back.
+/// Refuses a `--wal-dir` that conflicts with the log in the data directory. A member whose data was
+/// converted from etcd's (`utl adopt`) has its log in the data directory. The log in `--wal-dir`
+/// may still be etcd's, which needs it for a rollback.
 fn refuse_second_log(path: &Path, wal: &Path) -> Result<(), StorageFault> {
     let own = path.join("member").join("wal");
     if own.canonicalize().ok() == wal.canonicalize().ok() {
@@ -207,8 +209,8 @@ fn open_lock(path: &Path) -> io::Result<File> {
     File::options().create(true).truncate(false).write(true).open(path)
 }
 
-/// Locks the folder of a log elsewhere: two members with the same `--wal-dir` would write to one
-/// file.
+/// Locks the log's folder if it is not the default one: two members with the same `--wal-dir` would
+/// write to one file.
 fn lock_log(
     member: &Path,
     wal: &Path,

@@ -1,9 +1,9 @@
 //! Files that name the members of the cluster that run etcd, and say whether the log begins with
 //! entries of such members.
 //!
-//! While there are any, entries are applied more strictly
-//! ([`Config::etcd_members`](quorate_core::member::Config::etcd_members)). After a restart that
-//! must hold for the first entry, before any other member can be asked.
+//! While any member runs etcd, entries are applied more strictly
+//! ([`Config::etcd_members`](quorate_core::member::Config::etcd_members)). After a restart those
+//! rules must hold from the first entry on, before any other member can be asked.
 //!
 //! ```text
 //! <data-dir>/member/etcd-members      7ea13363cf852696     one ID in each line
@@ -62,7 +62,7 @@ impl EtcdMembersFile {
             File::create(&origin).map_err(|error| fault("cannot create", &origin, &error))?;
             return self.write(members);
         }
-        // Of an earlier log, which was lost.
+        // The file may be left from an earlier log, which was lost.
         match fs::remove_file(&origin) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             removed => removed.map_err(|error| fault("cannot remove", &origin, &error)),

@@ -1,5 +1,5 @@
-//! The file with the directory's [`Identity`]. It lies in the log's folder, so that it is lost
-//! together with the log.
+//! The file with the data directory's [`Identity`]: a random ID of this directory, and the IDs of
+//! its peers' directories. It lies in the log's folder, so that it is lost together with the log.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

@@ -20,7 +20,7 @@
 //! | while receiving | an incomplete `.incoming` | removes it; the leader sends again |
 //! | before the rename | a complete `.incoming` | removes it; the leader sends again |
 //! | after the rename | `<n>`, `<n+1>`, an old log | removes `<n>`; the log starts over |
-//! | after the log's marker | `<n>`, `<n+1>`, a log behind it | removes `<n>` |
+//! | after the log's marker | `<n>`, `<n+1>`, a log after it | removes `<n>` |
 //!
 //! Invariants:
 //! - A failed write or sync ends the process; nothing is retried.
@@ -103,8 +103,8 @@ pub struct AppendCost {
 
 /// Writes the log. After a failure, every further call fails.
 pub trait LogWrite: Send {
-    /// Writes batches in order and syncs once. A batch with a snapshot starts the log over behind
-    /// it.
+    /// Writes batches in order and syncs once. A batch with a snapshot discards the log and
+    /// restarts it after the snapshot's index.
     fn append(&mut self, batches: &[Persist]) -> Result<AppendCost, StorageFault>;
 
     /// Notes that the store has everything up to `metadata`, and removes segments that end before.
@@ -113,8 +113,8 @@ pub trait LogWrite: Send {
 
 /// Writes the store. After a failure, every further write fails.
 pub trait StateWrite: Send {
-    /// Writes the batch atomically, without a sync. Returns false if it was dropped because it
-    /// belongs to an earlier epoch.
+    /// Writes the batch atomically, without a sync. Returns false if the batch was dropped because
+    /// it belongs to an earlier *epoch*: it was made before the last snapshot was installed.
     fn write(&mut self, batch: Batch) -> Result<bool, StorageFault>;
 
     /// Makes all written batches durable.
@@ -141,7 +141,7 @@ pub trait StateWrite: Send {
     /// any thread.
     fn defragment(&mut self) -> Defragment;
 
-    /// Likewise, when nobody asked for it: the function then takes less of the free space.
+    /// Like `defragment`, for a run that no client asked for: it uses less of the free space.
     fn defragment_automatically(&mut self) -> Defragment {
         self.defragment()
     }
@@ -156,7 +156,7 @@ pub trait StateWrite: Send {
     /// Returns the size of the store.
     fn size(&self) -> Size;
 
-    /// The disk space of the records, over their size.
+    /// The disk space that the records take, divided by their uncompressed size.
     fn compression_ratio(&self) -> f64 {
         1.0
     }
@@ -176,7 +176,8 @@ pub trait SnapshotWrite: Send + Sync {
         chunks: &mut dyn Iterator<Item = SnapshotChunk>,
     ) -> Result<raftpb::Message, SnapshotError>;
 
-    /// Likewise, from an etcd member: its database comes in pieces behind its announcement.
+    /// Like `receive`, from an etcd member: the announcement comes first, then the pieces of its
+    /// bbolt database.
     fn receive_database(
         &self,
         _announce: raftpb::Message,

@@ -1,4 +1,5 @@
-//! A file that says why a member has stopped for good: it met another history of its cluster.
+//! A file that says why a member has stopped for good: it met another *history* of its cluster,
+//! which means that the committed logs have diverged.
 //!
 //! Without it, each restart would serve clients until a peer connects again.
 
@@ -40,7 +41,7 @@ impl OtherHistory {
         }
     }
 
-    /// Adds to the advice that the file prevents a start.
+    /// Appends to the advice how to start again: by removing this file.
     pub(crate) fn with_way_back(&self, advice: &str) -> String {
         format!("{advice}. To start with this data again, remove the file {}", self.0.display())
     }

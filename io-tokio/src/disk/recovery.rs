@@ -5,7 +5,7 @@
 //! | no log, an empty store or none | [`create`]: a new member |
 //! | no log, a store with content | refused: the log was lost |
 //! | a store behind the log's end | entries after it are applied again |
-//! | a store ahead of the log (a snapshot was installed last) | the log starts over behind it |
+//! | a store ahead of the log (a snapshot was installed last) | the log starts over after it |
 //! | a store behind the log's beginning | it lost data, and counts as damaged |
 //! | a damaged store | [`replace_store`], if the log or another member can fill a new one |
 //! | a store with an unreadable block | it counts as damaged |
@@ -68,7 +68,7 @@ pub(crate) fn create_with(
     wal::create(dir.wal(), identity, settings)
 }
 
-/// A new log must never stand beside an old store.
+/// Fails if the store has rows: a new log must never be combined with an old store.
 pub(super) fn check_store_is_empty(dir: &DataDir) -> Result<(), StorageFault> {
     if has_rows(dir)? { Err(store_without_log(dir)) } else { Ok(()) }
 }
@@ -148,7 +148,8 @@ pub fn open(
     }
     let mut store = Store::open(&dir.store())?;
     store.watch_disk_of(dir.wal());
-    // The log may have been cut up to the data that are read now, so they must be durable.
+    // The log may already have discarded entries up to the store's position, so the store must be
+    // durable before it is used.
     store.sync()?;
     let snapshot = store.snapshot();
     let stored = metadata_of(snapshot.as_ref())?;
@@ -174,7 +175,8 @@ pub fn replace_store(
     let metadata = wal::beginning(dir.wal())?;
     let mut rows = rows_for(&metadata);
     if metadata.index > LogIndex(0) {
-        // The present members, if they can still be read, are better than earlier ones.
+        // The membership in the damaged store is newer than the log's, so it is used if it can
+        // still be read.
         rows.extend(Store::rescue(&dir.store(), Table::Members).unwrap_or_default());
         let (identity, log, _) = wal::read(dir.wal(), &metadata)?;
         if !has_other_voters(&log.load(&metadata)?, identity.member) {

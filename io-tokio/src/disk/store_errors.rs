@@ -1,4 +1,5 @@
-//! Captures fjall's error messages. Its background work can fail where no call returns the error.
+//! Captures the error messages of fjall, the storage engine. Its background work can fail without
+//! any call returning the error.
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 

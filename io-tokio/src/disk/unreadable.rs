@@ -1,4 +1,5 @@
-//! Blocks that the disk cannot read. They count as damage, but unlike other damage they may pass.
+//! Blocks that the disk cannot read. They count as damage, but unlike other damage they may be
+//! transient.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,13 +18,14 @@ const PIECE_BYTES: usize = 256 << 10;
 
 static READ_ERRORS: AtomicU64 = AtomicU64::new(0);
 
-/// Whether the error of a read means an unreadable block. Of a write, it says nothing about data.
+/// Whether the error of a read means an unreadable block. The same error from a write says nothing
+/// about the stored data.
 pub(super) fn is_bad_block(error: &io::Error) -> bool {
     let Some(number) = Errno::from_io_error(error) else { return false };
     OF_BAD_BLOCKS.contains(&number) || OWN_BLOCK_ERRORS.contains(&number)
 }
 
-/// Counts an unreadable block, and returns the words for it.
+/// Counts an unreadable block, and returns a description of the error.
 pub(super) fn note(error: &io::Error) -> String {
     READ_ERRORS.fetch_add(1, Ordering::Relaxed);
     format!("the disk cannot read it: {error}")

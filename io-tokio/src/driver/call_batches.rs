@@ -1,4 +1,5 @@
-//! Per-thread batching of calls and answers between I/O threads and the state's loop.
+//! Per-thread batching of calls and answers between I/O threads and the event loop of the state
+//! machine. A *turn* is one iteration of that loop.
 //!
 //! ```text
 //! I/O thread:  call, call, call --> batch --(when all ready tasks have run)--> state
@@ -31,7 +32,8 @@ use tokio::sync::{mpsc, oneshot};
 use super::messages::{QueueLimits, ToState};
 use crate::metrics::Waits;
 
-/// The answer to a call. A success comes with what it has waited for.
+/// The answer to a call. A success includes how long the call waited for the disk, for peers and
+/// for the store.
 pub(super) type Answer<T> = Result<(T, Waits), Refusal>;
 
 /// Sends batches of answers to a thread.
@@ -48,7 +50,7 @@ pub(super) struct ReplyTo<T> {
 /// The address for the frames of a watch stream.
 pub(super) struct WatchSink {
     pub(super) frames: Arc<mpsc::Sender<WatchResponse>>,
-    /// That of the stream's thread, if it batches.
+    /// The sender to the stream's thread; `None` if that thread does not batch.
     pub(super) thread_replies: Option<ThreadReplies>,
 }
 
@@ -161,8 +163,8 @@ impl Drop for BatchingGuard {
     }
 }
 
-/// Answers of one turn, by thread. They leave at its end, after the view with their writes was
-/// published, so that clients read their own writes.
+/// The answers of one turn, grouped by thread. They are sent at the end of the turn, after readers
+/// can see the turn's writes, so that clients read their own writes.
 #[derive(Default)]
 pub(super) struct OutgoingAnswers {
     batches: Vec<(ThreadReplies, Vec<Delivery>)>,

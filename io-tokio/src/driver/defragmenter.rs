@@ -1,9 +1,10 @@
 //! Defragmentation in the background, on a thread of its own, one at a time.
 //!
 //! It begins when a client asks for it, or when the core's [`DefragmentationSchedule`] says so.
-//! The thread has a low priority, and reads and writes continue. A request that arrives
-//! while it runs causes another run, because rows may have been removed that it had passed. Clients
-//! get their answer after the new size of the store was reported: the quota may allow writes again.
+//! The thread has a low priority, and reads and writes continue. A request that arrives during a
+//! run causes another run, because rows may have been removed from files that the first run had
+//! already handled. Clients get their answer after the new size of the store was reported: the
+//! quota may allow writes again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use crate::background;
 use crate::disk::budget::now;
 use crate::disk::{CompactionPriority, Defragment, Size, StateWrite};
 
-/// Times after the end at which replaced files are released. Readers may need them for a while.
+/// Delays after the end of a run at which the store tries to delete replaced files. It tries
+/// several times, because readers may need the files for a while.
 const RELEASES: [Duration; 4] =
     [Duration::ZERO, Duration::from_millis(500), Duration::from_secs(5), Duration::from_secs(60)];
 /// The thread's niceness. On a busy machine it still makes progress.
@@ -32,7 +34,7 @@ pub(super) struct Defragmenter {
     running: Option<JoinHandle<Result<(), StorageFault>>>,
     /// The clients that asked for the present run.
     callers: Vec<DefragmentReply>,
-    /// The clients that asked since it began.
+    /// The clients that asked after the present run began.
     next_callers: Vec<DefragmentReply>,
     /// Answers that wait for the store's new size.
     ended: Vec<(DefragmentReply, Result<(), StorageFault>)>,
@@ -115,7 +117,7 @@ impl Defragmenter {
 
     /// Answers clients, once replaced files no longer count in the store's reported size.
     pub(super) fn answer(&mut self) {
-        // The list is full from the end of a run until the first release, which also reports the
+        // `releases` is full from the end of a run until the first release, which also reports the
         // size.
         if self.releases.len() < RELEASES.len() {
             self.ended.drain(..).for_each(|(caller, end)| _ = caller.send(end));
@@ -132,7 +134,7 @@ impl Defragmenter {
         }
     }
 
-    /// Whether replaced files are to be released now.
+    /// Returns whether a release of replaced files is due, and removes that release from the list.
     pub(super) fn poll_release(&mut self) -> bool {
         self.releases.pop_front_if(|at| *at <= Instant::now()).is_some()
     }

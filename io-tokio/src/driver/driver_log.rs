@@ -1,4 +1,5 @@
-//! Logs and counts the events of the loops.
+//! Logs and counts the events of a member's four event loops: replica, log, state and store. A
+//! *turn* is one iteration of a loop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,18 +29,18 @@ pub struct DriverLog {
     attributes: String,
     /// The last leader, and its term, while it is not known to be lost.
     leader: Mutex<Option<(MemberId, Term)>>,
-    /// Whether this founder has had no leader yet, and has not said so.
+    /// Whether this member founds a new cluster, has had no leader yet, and has not logged that.
     is_founding: Mutex<bool>,
     names: MemberNames,
     metrics: Arc<Metrics>,
     /// A turn that applies entries for longer is logged.
     apply_max: Duration,
     losses: watch::Sender<Option<Loss>>,
-    /// The leader of another history that a majority follows.
+    /// The leader that a majority follows, if its committed log has diverged from this member's.
     outvoted_by: watch::Sender<Option<MemberId>>,
     /// The store's size and the free disk space, as measured last.
     size: Mutex<Size>,
-    /// A peer may send many invalid messages.
+    /// Limits the rate of lines about invalid messages, of which a peer may send many.
     misbehaviour: Mutex<LastLogged<(MemberId, Misbehaviour)>>,
     audit_log: Option<Arc<AuditLog>>,
 }
@@ -81,7 +82,7 @@ impl DriverLog {
         }
     }
 
-    /// Names the log that records deleted keys.
+    /// Sets the audit log, which records deleted keys.
     pub(crate) fn with_audit_log(self, audit_log: Option<Arc<AuditLog>>) -> Self {
         Self { audit_log, ..self }
     }
@@ -91,7 +92,8 @@ impl DriverLog {
         self.losses.subscribe()
     }
 
-    /// Waits until a majority follows a leader of another history, and returns that leader.
+    /// Waits until a majority follows a leader whose committed log has diverged from this member's,
+    /// and returns that leader.
     pub(crate) async fn outvoted(self: Arc<Self>) -> MemberId {
         let mut reports = self.outvoted_by.subscribe();
         let leader = reports.wait_for(Option::is_some).await.ok().and_then(|leader| *leader);
@@ -189,7 +191,7 @@ impl DriverLog {
         *self.is_founding.lock() = false;
     }
 
-    /// Logs that the last leader leads no more, once. `term` is the term now, if it is known.
+    /// Logs, once, that the last leader was lost. `term` is the current term, if it is known.
     fn log_lost_leader(&self, term: Option<Term>) {
         let Some((leader, led)) = self.leader.lock().take() else { return };
         let own = self.member;

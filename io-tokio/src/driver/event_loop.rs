@@ -30,12 +30,12 @@ pub(super) trait LoopBody: Send + 'static {
     /// The messages it receives.
     type Message: Send + 'static;
 
-    /// Tells a body that runs on a thread of its own, and so may start others.
+    /// Tells the body that it runs on a thread of its own, and so may start other threads.
     fn note_own_thread(&mut self) {}
     /// Runs once, before the first message.
     fn begin(&mut self) {}
 
-    /// Returns how long the loop may wait for messages; `None` means without end. Called once a
+    /// Returns how long the loop may wait for messages; `None` means indefinitely. Called once per
     /// turn.
     fn timeout(&mut self) -> Option<Duration>;
 
@@ -133,7 +133,8 @@ pub(super) struct Loop<T: LoopBody, I> {
     body: T,
     inbox: I,
     turn: Vec<T::Message>,
-    /// Time of the next turn if no message arrives. The outer `None`: the loop has not begun.
+    /// The time of the next turn if no message arrives. The outer option is `None` until the loop
+    /// has begun, and the inner one if the body has no timer.
     due: Option<Option<Instant>>,
 }
 
@@ -242,7 +243,8 @@ impl<T: LoopBody> Loop<T, tasks::UnboundedReceiver<T::Message>> {
                 return;
             }
             match self.body.take(&mut self.turn) {
-                // Waiting lets other tasks run, too, and costs one system call less.
+                // With an empty inbox, the next wait lets other tasks run. Yielding as well would
+                // cost one more system call.
                 Next::Turn if self.inbox.is_empty() => {}
                 Next::Turn => yield_now().await,
                 Next::Rest(rest) => tokio::time::sleep(rest).await,

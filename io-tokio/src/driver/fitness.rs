@@ -1,7 +1,7 @@
 //! Whether this member can serve, shared between the replica's loop and the threads of clients.
 //!
-//! A member that cannot serve is *unfit*. This is not published with the views, because the state's
-//! thread may be the one that hangs.
+//! A member that cannot serve is *unfit*. The state's loop publishes the rest of the member's
+//! status, but not this, because the state's thread may be the one that hangs.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::mutex::Mutex;
 /// requests may be ones that arrived during it.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 
-/// Finds pauses of the whole process by the replica's timer.
+/// Detects pauses of the whole process from how late the replica's timer fires.
 #[derive(Default)]
 pub(super) struct PauseDetector {
     due: Option<Time>,
@@ -43,7 +43,7 @@ pub(crate) struct SharedFitness {
     pub(crate) redirects: Mutex<Redirects>,
     /// The watches of the health service, counted by connection.
     pub(crate) health_watches: Mutex<BTreeMap<u64, usize>>,
-    /// Changes about once in a heartbeat interval.
+    /// Signalled by the replica's loop about once per heartbeat interval.
     pub(super) pulse: watch::Sender<()>,
     pub(super) pauses: Mutex<PauseDetector>,
 }

@@ -36,8 +36,8 @@ use crate::logging::AuditLog;
 use crate::metrics::Waits;
 use crate::queue_limits::STREAM_FRAMES_MAX;
 
-/// How far the entry of a token may be ahead of the entries that this member knows to be committed.
-/// More than that cannot be written while a request waits, so such a token is forged.
+/// How far the log entry that issued an auth token may be ahead of this member's commit index. More
+/// entries cannot be written while a request waits, so such a token is forged.
 const TOKEN_AHEAD_MAX: u64 = 100_000;
 /// Interval of reading the facts while waiting for a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -62,7 +62,7 @@ struct Inner {
     incoming: Arc<dyn SnapshotWrite>,
     is_removed: watch::Sender<bool>,
     audit_log: OnceLock<Arc<AuditLog>>,
-    /// The next token or stream id.
+    /// The next number for a call's `Token` or for a `StreamId`.
     next: AtomicU64,
 }
 
@@ -93,7 +93,7 @@ impl CoreHandle {
         &self.0.fitness
     }
 
-    /// Gives the member its audit log, before it serves.
+    /// Sets the audit log. Call it before the member serves clients.
     pub(crate) fn set_audit_log(&self, log: Arc<AuditLog>) {
         let _ = self.0.audit_log.set(log);
     }
@@ -106,7 +106,8 @@ impl CoreHandle {
         &self.0.accounts
     }
 
-    /// The facts are read under the lock, so that the limiter never gets older ones than before.
+    /// Calls `act` with the limiter and the newest facts. The facts are read under the limiter's
+    /// lock, so that the limiter never gets older facts than in the call before.
     pub(crate) fn with_limiter<T>(&self, act: impl FnOnce(&mut Limiter, &Facts) -> T) -> T {
         let mut limiter = self.0.accounts.limiter.lock();
         self.with_facts(|facts| act(&mut limiter, facts))
@@ -127,8 +128,9 @@ impl CoreHandle {
         answer.map(|(response, _)| response)
     }
 
-    /// Like `request`. Once the caller `may_have_gone`, the write is treated as if the future were
-    /// dropped, but it still gets its answer. The call may fail at its `deadline`.
+    /// Like `request`, but also returns how long the call waited. Once `may_have_gone` resolves,
+    /// the write is treated as if the future were dropped, but it still gets its answer. The call
+    /// may fail at its `deadline`.
     pub(crate) async fn request_until(
         &self,
         who: Result<AuthInfo, Refusal>,
@@ -161,7 +163,7 @@ impl CoreHandle {
         self.timed_read().await.map(|(view, _)| view)
     }
 
-    /// Like `read`, and tells what the read has waited for.
+    /// Like `read`, but also returns how long the read waited.
     pub(crate) async fn timed_read(&self) -> Result<(View, Waits), Refusal> {
         let token = Token(self.next_number());
         let (answer, answered) = self.reply_channel();
@@ -174,7 +176,7 @@ impl CoreHandle {
         self.0.published.view().await
     }
 
-    /// Returns the newest view, unless it is withdrawn.
+    /// Returns the newest view, or `None` if the state's loop has withdrawn it to apply entries.
     pub(crate) fn newest_view(&self) -> Option<View> {
         self.0.published.try_view()
     }
@@ -263,7 +265,8 @@ impl CoreHandle {
         Ok(())
     }
 
-    /// Receives an etcd member's snapshot, and delivers its announcement. Blocking likewise.
+    /// Receives an etcd member's snapshot, and delivers its announcement. Blocks, like
+    /// `receive_snapshot`.
     pub fn receive_database(
         &self,
         from: MemberId,
@@ -308,7 +311,7 @@ impl CoreHandle {
         self.send_to_state(StateInput::EtcdMembers { members });
     }
 
-    /// Reports that this member has never served, according to others: so it lost no data.
+    /// Reports that other members say that this one has never served, so it cannot have lost data.
     pub fn never_served(&self) {
         self.send_to_replica(ReplicaInput::NeverServed);
     }
@@ -341,7 +344,7 @@ impl CoreHandle {
         self.send_limited(ToState::Client(input))
     }
 
-    /// Sends a message to the state's loop, past the queue's limit.
+    /// Sends a message to the state's loop, even if the queue is at its limit.
     pub(super) fn send_unlimited(&self, message: ToState) {
         self.0.to_state.send(message).ok();
     }

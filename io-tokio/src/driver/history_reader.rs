@@ -1,5 +1,5 @@
-//! Runs the state's reads of history for late watchers, on a thread that starts with the first
-//! read.
+//! Reads old revisions for watchers that are behind, so that the state's loop does not have to. The
+//! thread starts with the first read.
 //!
 //! The state has at most one read under way, which bounds the queue.
 
@@ -14,7 +14,7 @@ use super::messages::ToState;
 use crate::background;
 
 const NAME: &str = "history";
-/// With a lower priority, late watchers on a busy machine would never overtake the writes.
+/// With a lower priority, watchers that are behind would never catch up on a busy machine.
 const NICENESS: i32 = 0;
 
 pub(super) struct HistoryReader {
@@ -29,7 +29,7 @@ impl HistoryReader {
         Self { state, may_start_thread: false, thread: None }
     }
 
-    /// Begins a read, whose result arrives in a later turn of the state's loop.
+    /// Begins a read, whose result arrives later as a message to the state's loop.
     pub(super) fn begin(&mut self, read: HistoryRead) {
         if self.thread.is_none() && self.may_start_thread {
             self.thread = self.start_thread().ok();
@@ -52,8 +52,8 @@ fn answer(state: &Sender<ToState>, read: HistoryRead) {
     // After a panic, the state repeats the read. If that panics too, it ends the member.
     let unread = || StateInput::HistoryRead(HistorySlices::default());
     let input = background::catch("read of history", || read.run()).unwrap_or_else(unread);
-    // Dropped before the answer is sent: while its view exists, each write copies a path of the
-    // index.
+    // The read is dropped before the answer is sent. It shares the copy-on-write key index, so each
+    // write copies a path of that index for as long as the read exists.
     drop(read);
     state.send(ToState::Inputs(vec![input])).ok();
 }

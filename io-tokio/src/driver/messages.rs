@@ -1,4 +1,5 @@
-//! The messages between the loops.
+//! The messages between a member's four event loops: replica (Raft), log, state (applies entries)
+//! and store. A *turn* is one iteration of a loop.
 
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -42,11 +43,11 @@ pub(super) enum ToState {
         deadline: Option<Time>,
         answer: ReplyTo<Response>,
     },
-    /// A client's linearizable read; counts likewise.
+    /// A client's linearizable read; counts against the limit of clients.
     Read { token: Token, answer: ReplyTo<View> },
-    /// A client opened a watch stream; counts likewise.
+    /// A client opened a watch stream; counts against the limit of clients.
     Open { stream: StreamId, frame_bytes_max: usize, sink: WatchSink },
-    /// Any other input of a client; counts likewise.
+    /// Any other input of a client; counts against the limit of clients.
     Client(StateInput),
     /// A follow-up to a client's earlier input: has no limit, since it must not be refused.
     FollowUp(StateInput),

@@ -1,4 +1,5 @@
-//! The four event loops around the two state machines. Three of them are threads.
+//! The four event loops around the two state machines: `Replica`, which runs Raft, and `State`,
+//! which applies entries and serves requests. Three of the loops are threads.
 //!
 //! ```text
 //!   clients, peers            peers, transport
@@ -115,7 +116,8 @@ pub trait Observer: Send + Sync {
     fn store_synced(&self, _took: Duration) {}
     /// A defragmentation begins (`None`), or has ended after that time.
     fn defragmenting(&self, _took: Option<Duration>) {}
-    /// An entry of this member's client was applied. `_took`: time since its turn began to apply.
+    /// An entry proposed for a client of this member was applied. `_took` is the time since the
+    /// turn began to apply entries.
     fn applied(&self, _op: Op, _is_success: bool, _took: Duration) {}
     /// All entries of a turn were applied.
     fn turn_applied(&self, _took: Duration) {}
@@ -292,14 +294,15 @@ impl Prepared {
         Ok(Running { core: self.core, fatal: self.fatal, loops })
     }
 
-    /// Returns a function that ends the member because a further loop of this name has panicked.
+    /// Returns a function that ends the member because an additional loop, called `name`, has
+    /// panicked.
     pub(crate) fn panic_reporter(&self, name: &'static str) -> impl FnOnce() + Send + use<> {
         let fatal = self.common.fatal.clone();
         move || fatal.send_modify(|first| _ = first.get_or_insert(Fatal::Panicked(name)))
     }
 
-    /// For each loop, in their order, a function that asks it to finish its work and end. A server
-    /// calls the next one when that loop has ended.
+    /// Returns one function per loop, in stopping order, that asks the loop to finish its work and
+    /// end. A server calls each function only after the previous loop has ended.
     pub fn stops(&self) -> [Box<dyn Fn() + Send>; 4] {
         let Queues { to_replica, to_state, to_log, to_store } = self.queues.clone();
         [
@@ -375,8 +378,8 @@ impl Running {
                 }
                 thread::sleep(Duration::from_millis(1));
             }
-            // The next loop is stopped only now, so that its `Stop` is queued behind all that this
-            // one sent.
+            // The next loop is stopped only now, so that its `Stop` is queued after all messages
+            // that this loop sent.
             self.loops.remove(0).started.join().ok_or(name)?;
         }
         Ok(())

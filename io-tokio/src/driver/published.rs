@@ -1,5 +1,8 @@
 //! The newest view, shared with readers on all threads.
 //!
+//! A *view* is an immutable snapshot of the keys and of the member's status. A *turn* is one
+//! iteration of the state's event loop, which applies entries and publishes views.
+//!
 //! The index of keys is copy-on-write while a view of it exists. To save the copies, a view that
 //! had no reader lately is withdrawn before entries are applied, and the index changes in place. A
 //! reader that comes in between waits for the next view. After that, views are not withdrawn for
@@ -11,7 +14,8 @@
 //!  --- view ---|------------- view -----------|------------- view --     with readers
 //! ```
 //!
-//! The other facts of a view (members, leader, sizes) are always available.
+//! The *facts* of a view, which are all but its keys (members, leader, sizes), are always
+//! available.
 //!
 //! Invariants:
 //! - No reader waits longer than one turn of the state's loop.
@@ -82,7 +86,7 @@ impl Published {
             if self.is_closed.load(Ordering::SeqCst) {
                 return Err(Refusal::Stopped);
             }
-            // A view may have been published before this began to listen.
+            // A view may have been published before `notified` was called.
             if let Some(view) = self.try_view() {
                 return Ok(view);
             }

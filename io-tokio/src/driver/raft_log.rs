@@ -1,4 +1,5 @@
-//! The event loop of the log: one sync covers all waiting batches.
+//! The event loop that writes the Raft log. One fsync covers all waiting batches (group commit). A
+//! *cut* discards the start of the log, up to an entry that is durable in the store.
 
 use std::sync::mpsc::{Sender, sync_channel};
 use std::time::Duration;
@@ -93,8 +94,8 @@ impl LogLoop {
         Ok(())
     }
 
-    /// Installs a snapshot: first durably in the store, then the log starts over behind it. `State`
-    /// is told before `Replica`, which may commit new entries as soon as it knows.
+    /// Installs a snapshot: first durably in the store, then the log restarts after the snapshot's
+    /// index. `State` is told before `Replica`, which may commit new entries as soon as it knows.
     fn install(&mut self, batch: Persist) -> Result<(), StorageFault> {
         // In this order a crash leaves a store that is ahead of the log, which the next start
         // repairs. In the other order the log would drop entries that the store does not have yet.

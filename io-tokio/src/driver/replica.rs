@@ -1,4 +1,5 @@
-//! The event loop of the replica.
+//! The event loop of the replica, which is the state machine that runs Raft. A *turn* is one
+//! iteration: it handles the waiting messages and the timer, then executes the outputs.
 
 use std::sync::mpsc::Sender;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use super::messages::{LogWork, ToReplica, ToState};
 use super::waits::ReplicaTimer;
 use super::{Fatal, LoopContext, Queues};
 
-/// The least time between two pulses. An idle loop turns at each tick.
+/// The least time between two pulses. A pulse wakes the client calls that wait for it, so that
+/// short calls need no timer of their own. An idle loop still takes a turn at each tick.
 const PULSE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 pub(super) struct ReplicaLoop<R> {

@@ -2,9 +2,10 @@
 //!
 //! Disks change bytes silently. The scrub reports damage like any other read does
 //! (`Generation::damage`). It finds lost rows by the checksum of all rows that each batch stores.
-//! Segments are always read from the disk. Blocks in fjall's cache are not: those are correct, and
-//! are checked after they were evicted, or at the next start.
-//! It uses at most a tenth of one CPU, at a low priority.
+//! Segments, the files that hold the records, are always read from the disk. Blocks in the cache of
+//! fjall, the storage engine, are not: the cached copies are correct, and the blocks on disk are
+//! checked after eviction, or at the next start. The scrub uses at most a tenth of one CPU, at a
+//! low priority.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

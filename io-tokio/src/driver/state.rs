@@ -1,4 +1,8 @@
-//! The event loop of the state machine.
+//! The event loop of `State`, the state machine that applies entries and serves requests.
+//!
+//! A *turn* is one iteration: it handles the waiting messages and the timer, then executes the
+//! outputs. The *replica* is the state machine that runs Raft, in another loop. A *view* is an
+//! immutable snapshot of the state, which this loop publishes for readers on other threads.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -24,9 +28,10 @@ use super::waits::StateTimer;
 use super::{BackupFeed, Fatal, LoopContext, Queues};
 use crate::metrics::Op;
 
-/// How long a message to the replica that is not urgent may wait for another one to travel with.
+/// How long a non-urgent message to the replica is held back, to be sent together with later ones.
 const RELAY_WAIT: Duration = Duration::from_millis(5);
-/// After a longer turn, the replica may hold entries back until it learns what was applied.
+/// After a turn that applies for longer than this, messages to the replica are sent at once: the
+/// replica may hold entries back until it learns what was applied.
 const SHORT_TURN: Duration = Duration::from_millis(1);
 
 pub(super) struct StateLoop<S> {
@@ -60,7 +65,7 @@ pub(super) struct StateLoop<S> {
 /// A client's request that waits for its answer.
 struct PendingRequest {
     caller: Caller,
-    /// The beginning of the turn that took it.
+    /// The start time of the turn that received the request.
     taken_at: Time,
 }
 

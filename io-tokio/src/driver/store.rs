@@ -18,9 +18,10 @@ use super::{Fatal, LoopContext, Queues};
 use crate::disk::{Size, StateWrite};
 
 /// Pause after a turn that wrote. No client waits for the store, and each report costs the other
-/// loops a turn and a new view, so batches that arrive meanwhile are written and reported together.
+/// loops a turn, so batches that arrive meanwhile are written and reported together.
 const PAUSE: Duration = Duration::from_millis(5);
-/// The pause after a turn with so few rows, for which waking up is most of the cost.
+/// The pause after a turn that wrote at most `LIGHT_ROWS_MAX` rows. With so few rows, waking up is
+/// most of the cost.
 const LIGHT_PAUSE: Duration = Duration::from_millis(20);
 const LIGHT_ROWS_MAX: usize = 128;
 /// Minimum time between syncs, each of which syncs several files.
@@ -45,7 +46,7 @@ pub(super) struct StoreLoop {
     is_used_by_state: bool,
     /// Whether the present turn wrote.
     has_written: bool,
-    /// Number of rows that it wrote.
+    /// Number of rows that the present turn wrote.
     rows: usize,
     /// Number of the last batch written; 0 if there is none since the last snapshot.
     last_batch: u64,
@@ -218,7 +219,7 @@ impl StoreLoop {
     fn sync(&mut self) -> Result<(), StorageFault> {
         self.must_sync = false;
         let start = Instant::now();
-        // A damaged store must not report a sync: the log would then be cut up to entries that the
+        // A damaged store must not report a sync: the Raft log would then discard entries that the
         // store does not hold.
         if unless_damaged(self.store.sync())?.is_some() {
             self.common.observer.store_synced(start.elapsed());

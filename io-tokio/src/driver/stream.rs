@@ -1,4 +1,7 @@
 //! A client's watch stream: its handle for the tasks of the client API.
+//!
+//! A *frame* is one `WatchResponse`. The state machine sends only a limited number of frames ahead.
+//! The stream *credits* the frames that it has received, which lets the state machine send more.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
@@ -37,7 +40,8 @@ impl StreamEntry {
         self.core.client(StateInput::StreamMessage { stream: self.stream, who, message })
     }
 
-    /// Asks for the last frames: the progress of each watch, and the end of the watch ID -1.
+    /// Asks for the stream's final responses before its client moves to another member: the
+    /// progress of each watch, and a cancellation with watch ID -1.
     pub(crate) fn send_away(&self) {
         self.core.send_follow_up(StateInput::StreamSentAway { stream: self.stream });
     }

@@ -1,4 +1,5 @@
-//! Finds out what a call has waited for, from times that the loops read anyway.
+//! Estimates how long a call waited for the disk, for peers and for the store, from times that the
+//! event loops read anyway. A *turn* is one iteration of a loop, and the *replica* runs Raft.
 //!
 //! ```text
 //!   state:    takes the call                                        applies -- answers
@@ -17,11 +18,11 @@ use quorate_core::time::Time;
 
 use crate::metrics::Waits;
 
-/// Syncs that take longer form a span with their neighbours.
+/// Syncs that take longer than this are slow. Slow syncs at most this far apart form one span.
 const SYNC_SLOW: Duration = Duration::from_millis(10);
 /// A timer that fires later than this shows that the replica's thread was not scheduled.
 const TIMER_LATE: Duration = Duration::from_millis(5);
-/// Turns of the state that take longer are remembered, up to this number.
+/// Turns of the state's loop that take longer are remembered, at most `LONG_TURNS_MAX` of them.
 const TURN_LONG: Duration = Duration::from_millis(1);
 const LONG_TURNS_MAX: usize = 64;
 
@@ -48,7 +49,7 @@ pub(super) struct ReplicaTimes {
     at: Time,
     /// When a peer's message last arrived.
     heard_at: Time,
-    /// The wait of the oldest batch in the last sync.
+    /// How long the oldest batch of the last sync waited to become durable.
     last_sync: Span,
     /// The last span in which slow syncs followed each other. Peers hold back their entries
     /// meanwhile, which is not their fault.
@@ -110,7 +111,7 @@ pub(super) struct StateTimer {
     /// The beginning of the turn, until it has ended.
     turn_began_at: Option<Time>,
     has_applied: bool,
-    /// The oldest first, each with whether it has applied entries.
+    /// Recent long turns, oldest first, each with whether it applied entries.
     long_turns: VecDeque<(Span, bool)>,
 }
 

@@ -1,4 +1,4 @@
-//! The backend answers the gateway's calls. It is this member's services, or a tool's proxy.
+//! The backend answers the JSON gateway's calls. It is this member's services, or a tool's proxy.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ type ResponseFuture = BoxFuture<'static, Response<Body>>;
 #[derive(Clone)]
 pub(super) enum Backend {
     Member(Services),
-    /// The store behind a proxy checks who may send what.
+    /// A proxy checks no permissions itself: the server behind it does.
     #[cfg_attr(not(feature = "internal"), expect(dead_code, reason = "only the tools have one"))]
     Proxy(Arc<dyn Fn(Request<Body>) -> ResponseFuture + Send + Sync>, PartialMessages),
 }

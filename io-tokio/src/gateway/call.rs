@@ -1,4 +1,6 @@
 //! Makes a call through a client stub to the services of the same process.
+//!
+//! A *shape* describes the fields of a message type, for its conversion to JSON.
 
 use bytes::Bytes;
 use futures_core::Stream;

@@ -1,5 +1,6 @@
-//! Converts between JSON and messages. Large ones are converted outside the serving threads, and
-//! only for authenticated clients.
+//! Converts between JSON and messages, by their *shapes*: the descriptions of their fields. Large
+//! messages are converted outside the serving threads, and large requests only for authenticated
+//! clients.
 
 use bytes::Bytes;
 use tonic::Status;
@@ -24,8 +25,8 @@ impl Converter {
         Self { backend, metadata }
     }
 
-    /// Reads the message at the beginning of a text. While it waits, it counts as an incomplete
-    /// message.
+    /// Reads the message at the beginning of a text. While a large text waits, it counts against
+    /// the memory limit for incomplete messages.
     pub(super) async fn read(&self, shape: &'static Shape, text: Bytes) -> Result<Bytes, Status> {
         if text.len() <= HERE_BYTES_MAX {
             return json::read(shape, &text);

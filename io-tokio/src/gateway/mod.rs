@@ -81,7 +81,7 @@ impl Gateway {
         Self::with_backend(Backend::Member(services), message_bytes_max)
     }
 
-    /// Creates a gateway before a function that answers gRPC calls.
+    /// Creates a gateway in front of a function that answers gRPC calls.
     #[cfg(feature = "internal")]
     pub fn before(
         answer: impl Fn(Request<Body>) -> future::BoxFuture<'static, Response<Body>>
@@ -114,7 +114,8 @@ impl Gateway {
         }
     }
 
-    /// Answers a POST. Its client's certificate may have a name, since that gives no permission.
+    /// Answers a POST without checking the common name in the client's certificate, which gives no
+    /// permissions here anyway.
     pub(crate) async fn answer_call(&self, request: Request<Incoming>) -> Response<Body> {
         match self.answer_post(request).await {
             Ok(answer) => answer,

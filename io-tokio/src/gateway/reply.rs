@@ -25,7 +25,7 @@ pub(super) async fn answer(
     mut answers: Answers,
     gone: impl Future<Output = ()> + Send + 'static,
 ) -> Result<Response<Body>, Status> {
-    let head = marked(&answers.head);
+    let head = with_metadata_prefix(&answers.head);
     let body = if answers.is_stream {
         let frame = |line| Ok::<_, Infallible>(Frame::data(line));
         Body::new(StreamBody::new(answers.into_lines().take_until(gone).map(frame)))
@@ -44,7 +44,7 @@ pub(super) async fn answer(
 }
 
 /// Adds the prefix for gRPC metadata to the services' headers.
-fn marked(headers: &HeaderMap) -> HeaderMap {
+fn with_metadata_prefix(headers: &HeaderMap) -> HeaderMap {
     let metadata = |(name, value): (&HeaderName, &HeaderValue)| {
         let name = format!("grpc-metadata-{name}");
         Some((HeaderName::from_bytes(name.as_bytes()).ok()?, value.clone()))
@@ -134,7 +134,7 @@ fn http_code(code: Code) -> StatusCode {
 /// Patroni try another member only after a broken connection, and a person still sees the error.
 pub(super) fn broken_off(body: Body) -> Body {
     let end = stream::once(async {
-        // The connection writes what it has while it waits for more.
+        // The pause lets the connection flush the body before it breaks.
         tokio::time::sleep(Duration::from_millis(1)).await;
         Err(Status::unavailable("this member's disk is nearly full"))
     });

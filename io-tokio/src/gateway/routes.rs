@@ -16,7 +16,7 @@ pub(super) struct Route {
     pub(super) gives: &'static Shape,
     pub(super) is_client_streaming: bool,
     pub(super) is_server_streaming: bool,
-    /// Whether a call may wait for other clients without end.
+    /// Whether a call may wait indefinitely for other clients.
     pub(super) waits_for_others: bool,
 }
 
@@ -78,7 +78,7 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("election/resign", "v3electionpb.Election", "Resign"),
 ];
 
-/// The paths of calls that may wait for other clients without end.
+/// The paths of calls that may wait indefinitely for other clients.
 const WAITING: [&str; 4] = ["watch", "lock/lock", "election/campaign", "election/observe"];
 
 static ROUTES: LazyLock<BTreeMap<&str, Route>> = LazyLock::new(|| {

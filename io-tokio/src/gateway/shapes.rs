@@ -58,7 +58,7 @@ pub(super) fn pool() -> &'static DescriptorPool {
     &POOL
 }
 
-/// The lowest number of fields that etcd does not have. JSON leaves them out.
+/// Fields from this number on are Quorate's own, which etcd does not have. JSON leaves them out.
 const OWN_FIELDS_FROM: u32 = 10_000;
 
 impl Shape {
@@ -117,7 +117,7 @@ impl Field {
             Described::Message(message) => FieldKind::Message(places[message.full_name()]),
             _ => FieldKind::Other,
         };
-        // An optional field is described as a group of its own.
+        // The descriptor puts each optional field in a synthetic oneof group, which is ignored.
         let oneof = described.containing_oneof().filter(|oneof| !oneof.is_synthetic());
         Self {
             name: described.name().to_owned(),

@@ -1,4 +1,5 @@
-//! Asks the limiter about a call or a new watch, and waits while that is above a rate.
+//! Asks the limiter whether a call or a new watch may proceed, and delays it while its client is
+//! above a rate limit. A call's *demand* is what it asks for: its kind and the keys it accesses.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use super::origin::Origin;
 use crate::driver::CoreHandle;
 use crate::transport::InputEnd;
 
-/// The place of a call or a watch in its limits, until this is dropped.
+/// Makes a call or a watch count against its limits until this is dropped.
 pub(super) struct Admission {
     core: CoreHandle,
     ticket: Option<Ticket>,
@@ -73,7 +74,8 @@ pub(super) struct Rejection {
 }
 
 impl ServiceContext {
-    /// Follows the limiter from its first decision to its last. Returns what a limit reports.
+    /// Waits and asks the limiter again until it admits or refuses the call. Returns the text to
+    /// log if a limit only reports that it was exceeded.
     pub(super) async fn wait_for_admission(
         &self,
         admission: &mut Admission,

@@ -8,7 +8,7 @@
 //! Invariants
 //! - A line has no value, password or hash: only keys and a call's own description come here.
 //! - Text that clients choose is escaped and cut, so a line has less than 64 KiB.
-//! - A chosen call gets its line also if it is refused, or if its caller leaves.
+//! - A call that the settings select gets its line even if it is refused, or if its caller leaves.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(super) struct AuditGuard(Box<PendingLine>);
 struct PendingLine {
     log: Arc<AuditLog>,
     line: Line,
-    /// Those below the chosen prefixes.
+    /// The call's accesses to keys below the audited prefixes.
     key_accesses: Vec<KeyAccess>,
     /// Whether the call is administration, which a flood of other calls must not hide.
     is_change: bool,
@@ -120,8 +120,8 @@ impl ServiceContext {
         Some(AuditGuard(Box::new(PendingLine::new(log, origin, "LeaseRevoke", &detail))))
     }
 
-    /// Like `audit_change`, and identifies the caller. That comes before the change, which may end
-    /// the caller's token.
+    /// Like `audit_change`, but also identifies the caller. The caller is identified before the
+    /// change, because the change may invalidate the caller's token.
     pub(super) async fn audit_request<T>(
         &self,
         call: &'static str,

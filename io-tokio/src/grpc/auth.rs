@@ -1,6 +1,7 @@
-//! `etcdserverpb.Auth`: changes go through the log, queries are answered from a view.
+//! `etcdserverpb.Auth`: changes go through the log, and queries are answered from a *view*, an
+//! immutable snapshot of the applied state.
 //!
-//! Passwords do not go further than this: log entries contain a hash instead.
+//! Plain passwords never leave the gRPC layer: log entries contain a hash instead.
 //!
 //! See etcd v3.7.1 `server/etcdserver/api/v3rpc/auth.go`, `server/etcdserver/v3_server.go`
 
@@ -20,8 +21,9 @@ use crate::tokens::Tokens;
 /// Attempts to compare a password while users are being changed.
 const COMPARISONS_MAX: usize = 8;
 
-/// Declares methods that pass their change on, in the form that `async_trait` gives others. Each
-/// has a name and a description for the audit log, and may have a step that prepares its request.
+/// Declares methods that pass their change to the core. They are written in the form to which
+/// `async_trait` expands the other methods. Each has a name and a description for the audit log,
+/// and may have a step that prepares its request.
 macro_rules! changes {
     ($(
         $method:ident($request:ident) -> $response:ident as $field:ident $(after $prepare:ident)?,
@@ -107,7 +109,7 @@ impl Auth for ServiceContext {
         &self,
         request: Request<pb::AuthStatusRequest>,
     ) -> Answer<pb::AuthStatusResponse> {
-        let (view, header) = self.see(&request, |_, _| Ok(())).await?;
+        let (view, header) = self.authorized_view(&request, |_, _| Ok(())).await?;
         let status = view.facts().auth.auth_store.status();
         Ok(Response::new(pb::AuthStatusResponse { header, ..status }))
     }
@@ -128,7 +130,7 @@ impl Auth for ServiceContext {
     ) -> Answer<pb::AuthUserGetResponse> {
         let name = &request.get_ref().name;
         let check = |auth_store: &AuthStore, who: &AuthInfo| auth_store.check_user_seen(who, name);
-        let (view, header) = self.see(&request, check).await?;
+        let (view, header) = self.authorized_view(&request, check).await?;
         let roles = view.facts().auth.auth_store.roles_of(name).map_err(status)?;
         Ok(Response::new(pb::AuthUserGetResponse { header, roles }))
     }
@@ -137,7 +139,7 @@ impl Auth for ServiceContext {
         &self,
         request: Request<pb::AuthUserListRequest>,
     ) -> Answer<pb::AuthUserListResponse> {
-        let (view, header) = self.see(&request, AuthStore::check_root).await?;
+        let (view, header) = self.authorized_view(&request, AuthStore::check_root).await?;
         let users = view.facts().auth.auth_store.user_names();
         Ok(Response::new(pb::AuthUserListResponse { header, users }))
     }
@@ -148,7 +150,7 @@ impl Auth for ServiceContext {
     ) -> Answer<pb::AuthRoleGetResponse> {
         let name = &request.get_ref().role;
         let check = |auth_store: &AuthStore, who: &AuthInfo| auth_store.check_role_seen(who, name);
-        let (view, header) = self.see(&request, check).await?;
+        let (view, header) = self.authorized_view(&request, check).await?;
         let perm = view.facts().auth.auth_store.permissions_of(name).map_err(status)?;
         Ok(Response::new(pb::AuthRoleGetResponse { header, perm }))
     }
@@ -157,7 +159,7 @@ impl Auth for ServiceContext {
         &self,
         request: Request<pb::AuthRoleListRequest>,
     ) -> Answer<pb::AuthRoleListResponse> {
-        let (view, header) = self.see(&request, AuthStore::check_root).await?;
+        let (view, header) = self.authorized_view(&request, AuthStore::check_root).await?;
         let roles = view.facts().auth.auth_store.role_names();
         Ok(Response::new(pb::AuthRoleListResponse { header, roles }))
     }
@@ -245,7 +247,7 @@ impl ServiceContext {
     }
 
     /// Returns a current view and its header, if the caller may read what it asks for.
-    async fn see<T>(
+    async fn authorized_view<T>(
         &self,
         request: &Request<T>,
         check: impl FnOnce(&AuthStore, &AuthInfo) -> Result<(), Refusal>,

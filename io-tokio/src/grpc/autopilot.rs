@@ -1,4 +1,7 @@
 //! `etcdserverpb.QuorateCluster` and `QuorateMachines`, which etcd does not have.
+//!
+//! Both change the *roster*: the wanted number of voters and the names of retired machines. The
+//! *autopilot* then adds and removes members to match it.
 
 use std::time::Duration;
 
@@ -18,9 +21,9 @@ use super::audit::record;
 use super::{Answer, ServiceContext};
 use crate::status::status;
 
-/// Election timeouts in which a new size must be in force.
+/// How many election timeouts a call waits for its change of the roster to take effect.
 const RESIZE_TIMEOUTS: u32 = 3;
-/// Shortest such time.
+/// The lower bound of that wait.
 const RESIZE_MIN: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -32,9 +35,10 @@ impl ServiceContext {
             .ok_or_else(|| status(Refusal::NotCapable))
     }
 
-    /// Admits a change of the roster, and returns the time at which it must be in force.
+    /// Checks that the caller is root, and returns the deadline for the change to take effect.
     async fn admit_change<T: Sync>(&self, request: &Request<T>) -> Result<Instant, Status> {
-        // An outdated view could show the wanted size although another is in force.
+        // The read is linearizable: stale state could show the wanted size although another one is
+        // in force.
         self.admit(false, request, AuthStore::check_root).await?;
         Ok(Instant::now() + RESIZE_MIN.max(RESIZE_TIMEOUTS * self.limits.election_timeout))
     }

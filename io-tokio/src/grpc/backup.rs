@@ -1,4 +1,7 @@
 //! `etcdserverpb.QuorateBackup`, which etcd does not have.
+//!
+//! It reports the state of the continuous backup, and requests a new *base*, a full copy of the
+//! store.
 
 use quorate_core::View;
 use quorate_core::auth::AuthStore;

@@ -1,5 +1,6 @@
-//! Sends clients to other members while this one cannot serve, and ends calls at their deadline.
-//! [`quorate_core::redirects`] decides; this file knows the forms that clients understand.
+//! Sends clients to other members while this one cannot serve (is *unfit*), and ends calls at their
+//! deadline. [`quorate_core::redirects`] decides; this file turns the decisions into the responses
+//! that each client library understands.
 //!
 //! See etcd v3.7.4 `client/v3/retry.go`
 
@@ -30,7 +31,7 @@ static REPEATS: HeaderName = HeaderName::from_static(crate::status::REPEATS);
 static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// The most bytes of a request that are looked at before it is admitted.
 const LOOKED_AT_BYTES_MAX: usize = 16 << 10;
-/// The time in which a connection notices an end that has arrived with the request.
+/// The time in which a connection notices that the client closed it right after the request.
 const END_NOTICED_WITHIN: Duration = Duration::from_millis(10);
 
 pub(super) fn library_of(headers: &HeaderMap) -> Library {
@@ -74,7 +75,7 @@ impl Caller {
         Some(Self { library, kind, at: core.now(), timeout })
     }
 
-    /// Tells the service of a call what it must know to end that call.
+    /// Adds to the request's extensions what the service needs to end the call early.
     pub(super) fn annotate<B>(self, core: &CoreHandle, request: &mut Request<B>) {
         if self.kind.is_stream() {
             request.extensions_mut().insert(StreamCaller(self.attempt(core)));
@@ -98,7 +99,8 @@ impl Caller {
         core.fitness().is_unfit() || self.may_have_gone(core)
     }
 
-    /// While this process was frozen, the caller may have given its write up, and made newer ones.
+    /// Whether this is a write that may have waited while this process was frozen. Its caller may
+    /// have abandoned it meanwhile, and made newer writes.
     fn may_have_gone(self, core: &CoreHandle) -> bool {
         self.kind == Kind::Write && core.fitness().was_paused(self.at)
     }
@@ -173,7 +175,8 @@ impl Caller {
         })
     }
 
-    /// A client that is cut off cannot cancel its call.
+    /// Resolves at the call's deadline. The server enforces the deadline, because a disconnected
+    /// client cannot cancel its call.
     async fn until_deadline(self, core: &CoreHandle) -> Status {
         let Some(timeout) = self.timeout else { return pending().await };
         tokio::time::sleep(timeout.saturating_sub(core.now().since(self.at))).await;
@@ -181,8 +184,8 @@ impl Caller {
     }
 }
 
-/// Lets the connection read what follows the request. If that ends a call of HTTP/2, this future
-/// is dropped.
+/// Returns whether the client has closed its side, after letting the connection read what follows
+/// the request. If that cancels an HTTP/2 call, this future is dropped.
 async fn has_gone() -> bool {
     let input_end = async {
         let Some(end) = InputEnd::here() else { return pending().await };
@@ -239,7 +242,7 @@ fn kind_at(path: &str) -> Option<Kind> {
     })
 }
 
-/// Whether the call whose body begins so is a serializable read.
+/// Whether the call is a serializable read. `body` holds the first bytes of its request.
 fn is_local(path: &str, body: &[u8], txn_ops_max: usize) -> bool {
     let message = body.get(PREFIX_BYTES..).unwrap_or_default();
     match path {

@@ -19,7 +19,7 @@ use crate::clock::since_epoch;
 use crate::ids::member_id;
 use crate::status::status;
 
-/// Time in which this member applies a promotion that the leader has applied.
+/// How long to wait for this member to apply a promotion that the leader has applied.
 const PROMOTION_MAX: Duration = Duration::from_secs(5);
 
 #[tonic::async_trait]
@@ -100,7 +100,8 @@ impl ServiceContext {
         self.peers.as_ref()?.runs_etcd(leader).then_some(leader)
     }
 
-    /// Has an etcd leader promote a learner: only the leader knows whether that is in sync.
+    /// Asks an etcd leader to promote a learner: only the leader knows whether the learner has
+    /// caught up.
     async fn promote_at(
         &self,
         leader: MemberId,
@@ -126,7 +127,8 @@ fn describe_id(id: u64) -> String {
     format!("member {}", MemberId(id))
 }
 
-/// A new member: its URLs as etcd writes them, and its id from them and the wall clock.
+/// Builds a new member. Its URLs are normalized as in etcd, and its ID is derived from the URLs and
+/// the wall clock.
 fn addition(request: pb::MemberAddRequest) -> Result<MemberAddition, Refusal> {
     let urls: Result<Vec<Url>, _> = request.peer_ur_ls.iter().map(|url| Url::parse(url)).collect();
     let mut peer_ur_ls: Vec<String> =

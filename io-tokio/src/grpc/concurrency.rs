@@ -36,7 +36,8 @@ pub(super) struct Caller {
     context: ServiceContext,
     metadata: MetadataMap,
     extensions: Extensions,
-    /// Steps also run outside the task that has received the call.
+    /// The call's connection. It is stored because steps also run outside the task that received
+    /// the call.
     connection: ConnectionNumber,
     watch: Option<WatchStream>,
 }
@@ -52,8 +53,8 @@ impl Caller {
         (Self { context: context.clone(), metadata, extensions, connection, watch: None }, message)
     }
 
-    /// Runs a procedure that may wait, and must clean up if the client leaves, which drops this
-    /// future.
+    /// Runs a procedure that may wait. It runs in a task of its own, so that it can still clean up
+    /// after the client has left and this future was dropped.
     pub(super) async fn see_through<T, R>(
         mut self,
         begun: (R, Step<Outcome<T>>),

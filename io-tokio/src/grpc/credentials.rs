@@ -6,6 +6,9 @@
 //! ```
 //!
 //! A token may name the log entry that issued it. A member that has not applied that entry yet
+//!
+//! A *view* is an immutable snapshot of the applied state. Its *facts* are all of it but the keys,
+//! and include users and roles.
 //! waits for it, so a token is valid on every member as soon as its user has it.
 //!
 //! See etcd v3.7.1 `server/auth/store.go` (AuthInfoFromCtx, AuthInfoFromTLS)
@@ -33,8 +36,8 @@ use crate::transport::CertifiedName;
 /// How long a call may wait for its token's entry, and the interval of checks.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// Calls that may wait so; others are refused as having an invalid token, and their clients log in
-/// again.
+/// Limits the calls that wait for their token's entry. Further calls are refused as having an
+/// invalid token, and their clients log in again.
 static WAITING: Semaphore = Semaphore::const_new(1_024);
 
 /// The header that etcd's clients use for their token.
@@ -51,7 +54,7 @@ pub(super) fn has_token(headers: &HeaderMap) -> bool {
     headers.contains_key(&TOKEN) || headers.contains_key(AUTHORIZATION)
 }
 
-/// The token and the certificate name of a call, and until when they may cause a write.
+/// The token and the certificate name of a call, and its deadline if it is a write.
 #[derive(Clone, Debug)]
 pub(super) struct Credentials {
     token: Option<String>,
@@ -92,9 +95,9 @@ impl Credentials {
         Self::by(call.metadata(), call.extensions())
     }
 
-    /// Adds the name in the certificate to an identity without one. While authentication is off,
-    /// callers are not identified, but streams that outlive that are checked by name as soon as it
-    /// is on.
+    /// Adds the name in the certificate to an identity without a name. Callers are not identified
+    /// while authentication is off, but a stream that is still open when it is turned on is checked
+    /// by this name.
     pub(super) fn complete(&self, who: AuthInfo) -> AuthInfo {
         match self.permitted_name() {
             Some(name) if who.user.is_empty() && self.token.is_none() => {
@@ -139,8 +142,9 @@ impl ServiceContext {
         tokio::time::timeout(WAIT_MAX, known).await.unwrap_or_else(late)
     }
 
-    /// Returns the user of a call's token without waiting: nobody if that is invalid, and `None` if
-    /// it is too new. The credentials then need no second check of their signature.
+    /// Returns the user of a call's token without waiting: an empty user if the token is missing or
+    /// invalid, and `None` if its entry is not applied yet. Caches the check of the signature in
+    /// `credentials`.
     pub(super) fn identify_once(&self, credentials: &mut Credentials) -> Option<AuthInfo> {
         let Some(token) = &credentials.token else { return Some(AuthInfo::default()) };
         if let Tokens::Signed(signed) = &self.tokens {
@@ -194,7 +198,7 @@ impl ServiceContext {
         }
     }
 
-    /// Checks the permission for a call that only reads this member's state, by that state.
+    /// Checks the caller's permission against this member's local state, which may be stale.
     pub(super) async fn check_call<T>(
         &self,
         call: &tonic::Request<T>,

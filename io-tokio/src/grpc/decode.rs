@@ -6,12 +6,13 @@
 //!   └───── too many parts ─> refused                   └─ no ──> refused
 //! ```
 //!
-//! The memory for a decoded message depends on its number of parts, not on its size: an empty part
-//! takes two bytes. So the parts are counted first. Large keys and values cost nothing to decode.
+//! The memory for a decoded message depends on its number of *parts* (such as the operations of a
+//! transaction, or URLs), not on its size: an empty part takes two bytes. So the parts are counted
+//! first. Large keys and values cost nothing to decode.
 //!
 //! Invariants
 //! - A message with too many parts is not decoded at all.
-//! - A message that waits to be decoded counts as an incomplete one.
+//! - A message that waits to be decoded counts against the memory limit for incomplete messages.
 
 use bytes::Bytes;
 use prost::Message;

@@ -5,8 +5,8 @@
 //! waiting, by connection   A: 1 2 3 4 5   B: 6        next: 6, if A had the last turn
 //! ```
 //!
-//! A turn is charged to a connection, and for passwords to a user name as well. The next turn goes
-//! to those whose last turn was longest ago.
+//! A *turn* is the right to run one job. It is charged to a connection, and for passwords to a user
+//! name as well. The next turn goes to the requester whose last turn was longest ago.
 //!
 //! Invariants
 //! - The number of concurrent turns is limited, in total and for each connection.
@@ -51,9 +51,9 @@ struct Queue {
     running: BTreeMap<ConnectionNumber, usize>,
     lines: BTreeMap<Requester, VecDeque<Waiter>>,
     waiting: usize,
-    /// Counts arrivals and turns.
+    /// A logical clock, which advances at each arrival and each turn.
     count: u64,
-    /// The number of the last turn of each.
+    /// The value of `count` at the last turn of each connection, and of each user.
     connections: BTreeMap<ConnectionNumber, u64>,
     users: BTreeMap<String, u64>,
 }

@@ -5,8 +5,8 @@
 //!           <-- what a reset would cost each of them --
 //! ```
 //!
-//! A caller needs no permission: it learns only of connections from its own host, and its word
-//! counts only for those, at a member that cannot serve.
+//! A caller needs no permission: it learns only about connections from its own host. What it
+//! reports affects only those connections, and only at a member that cannot serve.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ use crate::transport::ConnectionNumber;
 /// The most streams that one health check looks at.
 const LOOKED_AT_MAX: usize = 8_192;
 
-/// The address from which a stream comes, and a number.
+/// The address from which a stream comes, and a serial number that makes the key unique.
 type Key = (SocketAddr, u64);
 
 struct Stream {
@@ -35,7 +35,8 @@ struct Stream {
     watches: FollowedWatches,
 }
 
-/// In the extensions of a stream's request. A stream of watches shows it each response.
+/// Tracks where the watches of a stream would resume. It is stored in the extensions of the
+/// stream's request, and the stream passes each response to it.
 #[derive(Clone, Default)]
 pub(super) struct FollowedWatches(Arc<Mutex<ResumePoints>>);
 
@@ -65,7 +66,7 @@ impl Drop for FollowedStream {
 }
 
 impl Gateways {
-    /// Follows the call that begins now, if it is a stream.
+    /// Registers the call that begins now, if it is a stream.
     pub(super) fn follow(
         &self,
         caller: Caller,

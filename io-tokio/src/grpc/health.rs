@@ -1,4 +1,5 @@
-//! `grpc.health.v1.Health`: has one service, the whole server, which serves unless it is unfit.
+//! `grpc.health.v1.Health`. Its only service is the whole server, which is `SERVING` unless the
+//! member is *unfit*: unable to serve while other members may be able to.
 
 use futures_util::{StreamExt, stream};
 use quorate_core::redirects::Redirects;
@@ -19,24 +20,26 @@ fn response(is_unfit: bool) -> HealthCheckResponse {
     HealthCheckResponse { status: status as i32 }
 }
 
-/// A client's watch. While it lasts, its connection is known to avoid an unfit member.
+/// A client's health watch. While it lasts, the client on this connection is known to avoid an
+/// unfit member by itself.
 struct HealthWatch {
     core: CoreHandle,
     connection: u64,
-    told: Option<bool>,
+    last_sent: Option<bool>,
 }
 
 impl HealthWatch {
     fn new(core: CoreHandle) -> Self {
         let connection = ConnectionNumber::here().get();
         *core.fitness().health_watches.lock().entry(connection).or_default() += 1;
-        Self { core, connection, told: None }
+        Self { core, connection, last_sent: None }
     }
 
     async fn next(mut self) -> Option<(Result<HealthCheckResponse, Status>, Self)> {
         let mut unfit = self.core.fitness().unfit.subscribe();
-        let is_unfit = unfit.wait_for(|it| Some(it.is_some()) != self.told).await.ok()?.is_some();
-        self.told = Some(is_unfit);
+        let is_unfit =
+            unfit.wait_for(|it| Some(it.is_some()) != self.last_sent).await.ok()?.is_some();
+        self.last_sent = Some(is_unfit);
         Some((Ok(response(is_unfit)), self))
     }
 }

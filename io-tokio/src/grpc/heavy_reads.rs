@@ -1,4 +1,8 @@
-//! Schedules reads that may take long: outside the serving threads, and in turns.
+//! Schedules reads that may take long, so that they do not block the threads that serve calls.
+//!
+//! A read begins when its connection gets a *turn* in a fair queue. It then runs in *slices*, short
+//! units of work between which other reads run. It reads from a *view*, an immutable snapshot of
+//! the keys. A *piece* is an encoded part of a large response.
 //!
 //! ```text
 //! read ── one key, or a current range in key order ──> piece by piece on this thread
@@ -11,8 +15,8 @@
 //! of a range in a few steps. At an older revision it must visit each key.
 //!
 //! Invariants
-//! - At most half of the processors run such reads. Many reads may have begun, and each gets a
-//!   slice in its turn.
+//! - At most half of the processors run such reads. Many reads may have begun, and their slices
+//!   alternate.
 //! - The memory that a read holds is reserved, as for responses. If there is none, the read is
 //!   dropped and repeated when its turn has come.
 
@@ -41,20 +45,21 @@ use crate::queue_limits::HEAVY_READS_WAITING_MAX;
 use crate::status::{read_status, status};
 use crate::transport::ConnectionNumber;
 
-/// Reads that may have begun for each running one; each keeps a view.
+/// How many reads may be in progress for each one that runs. Each keeps a view alive.
 const BEGUN_MAX: usize = 64;
 /// Most keys that are read on a serving thread: all ranges of an ordinary transaction may reach
 /// their limit.
 const SMALL_KEYS_MAX: i64 = 3 * CHUNK_STEP_KEYS_MAX as i64;
 /// Most bytes that are read on a serving thread, before the read counts as large.
 const SMALL_BYTES_MAX: usize = 512 << 10;
-/// Memory reserved first; after that, it is doubled.
+/// The size of a read's first memory reservation. Each further one doubles the total.
 const ROOM_BYTES_MIN: usize = 1 << 20;
 /// How long a transaction reads before others have their turn.
 const SLICE_MAX: Duration = Duration::from_millis(5);
 /// Each hash reads the whole store without a pause.
 const HASHES: Bounds = Bounds { at_once: 2, of_one: 1, waiting: HEAVY_READS_WAITING_MAX };
-/// The refusal of a read that holds too much; no read is refused with it for another reason.
+/// The internal refusal of a read that exceeds its memory allowance. No read is refused with this
+/// value for another reason.
 const TOO_MUCH: Refusal = Refusal::RequestTooManyRequests;
 
 /// Schedules large reads; cloning is cheap.
@@ -135,7 +140,8 @@ pub(super) fn is_read_in_pieces(view: &View, request: &pb::RangeRequest) -> bool
     request.range_end.is_empty() || (is_current(view, request) && reads::is_in_order(request))
 }
 
-/// Allows a read to hold so many bytes, of which `held` are in use.
+/// Returns a check that refuses a read which needs more than `bytes_max` bytes, counting the `held`
+/// bytes that are in use already.
 fn up_to(bytes_max: usize, held: usize) -> impl FnMut(usize) -> Result<(), Refusal> {
     move |bytes| match held.saturating_add(bytes) <= bytes_max {
         true => Ok(()),
@@ -143,8 +149,8 @@ fn up_to(bytes_max: usize, held: usize) -> impl FnMut(usize) -> Result<(), Refus
     }
 }
 
-/// Returns `None` if the read would have held too much.
-fn if_held<T>(read: Result<T, ReadError>) -> Result<Option<T>, Status> {
+/// Turns the refusal `TOO_MUCH` into `None`.
+fn unless_over_limit<T>(read: Result<T, ReadError>) -> Result<Option<T>, Status> {
     match read {
         Err(ReadError::Refused(TOO_MUCH)) => Ok(None),
         read => read.map(Some).map_err(read_status),
@@ -160,7 +166,7 @@ pub(super) fn read_small_range(
         return Ok(None);
     }
     let read = read_range_holding(view.kv(), request, &mut up_to(SMALL_BYTES_MAX, 0));
-    let answer = if_held(read)?;
+    let answer = unless_over_limit(read)?;
     Ok(answer.map(|answer| reads::headed(view, answer)))
 }
 
@@ -189,7 +195,7 @@ pub(super) fn read_small_txn(
     let mut responses = Vec::new();
     let mut held = 0;
     loop {
-        match if_held(txn.step(view.kv(), request, &mut up_to(SMALL_BYTES_MAX, held)))? {
+        match unless_over_limit(txn.step(view.kv(), request, &mut up_to(SMALL_BYTES_MAX, held)))? {
             None => return Ok(None),
             Some(ReadStep::Compared) => {}
             Some(ReadStep::Answer(response)) => {
@@ -218,7 +224,7 @@ impl ServiceContext {
             if bytes_max > held {
                 let step = step.clone();
                 let read = self.heavy.run(move || step(&mut up_to(bytes_max, held))).await?;
-                if let Some(read) = if_held(read)? {
+                if let Some(read) = unless_over_limit(read)? {
                     return Ok(Some(read));
                 }
             }
@@ -243,7 +249,8 @@ impl ServiceContext {
         read.await?
     }
 
-    /// Hashes the newest view in its turn, and returns when the hashing began.
+    /// Waits for a turn, and hashes the newest view. Returns the hash and the time at which hashing
+    /// began.
     pub(super) async fn hash<T: Send + 'static>(
         &self,
         hash: impl FnOnce(&View) -> Result<T, Status> + Send + 'static,

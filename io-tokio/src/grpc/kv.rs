@@ -78,7 +78,7 @@ impl Kv for ServiceContext {
     }
 }
 
-/// The most frequent calls. Through the trait, each would allocate its future once more.
+/// The most frequent calls, as inherent methods: `async_trait` would box each future once more.
 impl ServiceContext {
     pub(super) async fn answer_range(
         &self,

@@ -6,8 +6,8 @@
 //!                                                 └── large: one at a time ──> sent in pieces
 //! ```
 //!
-//! The write has been applied by then, so if there is no memory for the response, the error says
-//! that.
+//! The core *defers* a large response: it applies the write, and leaves the reading to this file.
+//! So if there is no memory for the response, the error says that the write was applied.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -35,7 +35,7 @@ pub(super) trait WriteResponse: Message + Default + 'static {
     /// The fields that are still read after a large response has been encoded.
     fn summary(&self) -> Self;
 
-    /// The outlines of its operations.
+    /// Summaries of the responses to a transaction's operations, for limits and usage figures.
     fn parts(&self) -> Vec<Part> {
         Vec::new()
     }

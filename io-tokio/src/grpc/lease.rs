@@ -87,8 +87,8 @@ impl Lease for ServiceContext {
     }
 }
 
-/// Renewals that one stream processes at once. Clients send those of all their leases in one burst,
-/// and one after the other, each would wait for two thread switches.
+/// Renewals that one stream processes at once. Clients renew all their leases in one burst. If the
+/// renewals were processed one after the other, each would wait for two thread switches.
 const RENEWALS_AT_ONCE: usize = 64;
 
 /// One keep-alive stream: responds to each message in order; the first error ends it.

@@ -1,4 +1,7 @@
 //! `etcdserverpb.Maintenance`.
+//!
+//! Most answers come from a *view*, an immutable snapshot of the applied state. Its *facts* are all
+//! of it but the keys: leader, members, sizes and alarms.
 
 use std::time::Duration;
 

@@ -7,7 +7,8 @@
 //!                            '-> others: tonic's generated code --'
 //! ```
 //!
-//! A refusal of the core becomes a gRPC status in `crate::status`.
+//! A *refusal*, the core's error for a client, becomes a gRPC status in `crate::status`. Reads use
+//! a *view*, an immutable snapshot of the applied state, whose *facts* are all of it but the keys.
 //!
 //! Invariants
 //! - A request is answered, refused, or abandoned by its client; it never crashes the server.
@@ -178,7 +179,7 @@ impl ServiceContext {
         self.timed_request(credentials, request, &mut Waits::default()).await
     }
 
-    /// Like `request`, and notes what a success has waited for.
+    /// Like `request`. On success, stores in `waits` how long the request waited.
     async fn timed_request(
         &self,
         credentials: &Credentials,
@@ -198,7 +199,8 @@ impl ServiceContext {
         Ok(response)
     }
 
-    /// Whether there is memory for something large, now or when the caller has its turn.
+    /// Whether a large allocation may proceed. While memory is short, only a caller that has waited
+    /// for its turn in the queue may. Fails if memory is exhausted.
     fn has_memory(&self, has_turn: bool) -> Result<bool, Status> {
         match self.core.with_facts(|facts| facts.memory) {
             Memory::Enough => Ok(true),
@@ -207,12 +209,13 @@ impl ServiceContext {
         }
     }
 
-    /// Returns a current view, or the newest one if stale data is allowed. Learners only have that.
+    /// Returns a view for a linearizable read, or the newest local view if stale data is allowed.
+    /// Learners serve only the latter.
     async fn view(&self, is_serializable: bool) -> Result<View, Status> {
         self.timed_view(is_serializable, &mut Waits::default()).await
     }
 
-    /// Like `view`, and adds what it has waited for.
+    /// Like `view`, and adds the time that it waited to `waits`.
     async fn timed_view(&self, is_serializable: bool, waits: &mut Waits) -> Result<View, Status> {
         let suffices = |facts: &Facts| facts.suffices(is_serializable);
         if self.core.with_facts(suffices) {

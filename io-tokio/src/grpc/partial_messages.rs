@@ -6,8 +6,9 @@
 //!                                    too much: the message silent for longest is refused
 //! ```
 //!
-//! A client that sends nearly all of a message on each of its calls would make this server hold all
-//! of it for nothing. A message that keeps coming is never silent for longest. Clients that
+//! Without a limit, a client could send nearly all of a message on each of its calls, and this
+//! server would hold all those bytes indefinitely. Above the limit, the message that has received
+//! no data for the longest time is refused, so one that keeps arriving survives. Clients that
 //! repeatedly start messages that are too large get the error at a limited rate ([`ErrorDelay`]).
 //!
 //! Invariants
@@ -48,7 +49,7 @@ pub struct PartialMessages(Arc<Mutex<Inner>>);
 struct Inner {
     bytes: usize,
     bytes_max: usize,
-    moment: u64,
+    sequence: u64,
     parts: BTreeMap<u64, Part>,
     oversized: ErrorDelay,
 }
@@ -56,35 +57,36 @@ struct Inner {
 #[derive(Debug)]
 struct Part {
     bytes: usize,
-    fate: Arc<PartState>,
+    state: Arc<PartState>,
 }
 
 /// Whether a message was refused, and the task to wake then.
 #[derive(Debug, Default)]
 struct PartState {
     is_refused: AtomicBool,
-    hears: AtomicWaker,
+    waker: AtomicWaker,
 }
 
 impl Inner {
-    fn take_out(&mut self, moment: u64) {
-        if let Some(part) = self.parts.remove(&moment) {
+    fn take_out(&mut self, sequence: u64) {
+        if let Some(part) = self.parts.remove(&sequence) {
             self.bytes -= part.bytes;
         }
     }
 
-    /// Adds a part to which data was added just now; returns its new place in the order.
+    /// Adds a part that has just received data, and refuses the stalest parts while the total is
+    /// above the limit. Returns the part's new key in `parts`.
     fn put_in(&mut self, part: Part) -> u64 {
-        self.moment += 1;
+        self.sequence += 1;
         self.bytes += part.bytes;
-        self.parts.insert(self.moment, part);
+        self.parts.insert(self.sequence, part);
         while self.bytes > self.bytes_max && self.parts.len() > 1 {
             let Some((_, silent)) = self.parts.pop_first() else { break };
             self.bytes -= silent.bytes;
-            silent.fate.is_refused.store(true, Ordering::Release);
-            silent.fate.hears.wake();
+            silent.state.is_refused.store(true, Ordering::Release);
+            silent.state.waker.wake();
         }
-        self.moment
+        self.sequence
     }
 }
 
@@ -100,13 +102,13 @@ impl PartialMessages {
         Self(Arc::new(Mutex::new(Inner {
             bytes: 0,
             bytes_max,
-            moment: 0,
+            sequence: 0,
             parts: BTreeMap::new(),
             oversized: ErrorDelay::default(),
         })))
     }
 
-    fn board(&self) -> MutexGuard<'_, Inner> {
+    fn inner(&self) -> MutexGuard<'_, Inner> {
         self.0.lock()
     }
 
@@ -129,22 +131,22 @@ impl PartialMessageSlot {
         if bytes == 0 && self.held.is_none() {
             return;
         }
-        let mut board = self.partial_messages.board();
+        let mut inner = self.partial_messages.inner();
         let before = self.held.take();
-        if let Some((moment, _)) = &before {
-            board.take_out(*moment);
+        if let Some((sequence, _)) = &before {
+            inner.take_out(*sequence);
         }
         if bytes > 0 {
-            let fate = before.map(|(_, fate)| fate).unwrap_or_default();
-            let moment = board.put_in(Part { bytes, fate: fate.clone() });
-            self.held = Some((moment, fate));
+            let state = before.map(|(_, state)| state).unwrap_or_default();
+            let sequence = inner.put_in(Part { bytes, state: state.clone() });
+            self.held = Some((sequence, state));
         }
     }
 
     fn poll_refused(&self, cx: &Context<'_>) -> Poll<Status> {
-        let Some((_, fate)) = &self.held else { return Poll::Pending };
-        fate.hears.register(cx.waker());
-        match fate.is_refused.load(Ordering::Acquire) {
+        let Some((_, state)) = &self.held else { return Poll::Pending };
+        state.waker.register(cx.waker());
+        match state.is_refused.load(Ordering::Acquire) {
             true => Poll::Ready(Status::resource_exhausted(TOO_SLOW)),
             false => Poll::Pending,
         }
@@ -196,7 +198,7 @@ impl<B> BoundedRequestBody<B> {
             return Some(frame);
         }
         let now = Instant::now();
-        let due = self.arrival.partial_messages.board().oversized.next(now);
+        let due = self.arrival.partial_messages.inner().oversized.next(now);
         if due <= now {
             return Some(frame);
         }
@@ -256,14 +258,14 @@ where
 struct Framing {
     prefix: [u8; PREFIX_BYTES],
     /// Bytes that have arrived of the prefix and the message.
-    come: usize,
+    received: usize,
 }
 
 impl Framing {
     /// Bytes of prefix and message, as far as known.
     fn wanted(&self) -> usize {
         let [_, length @ ..] = self.prefix;
-        match self.come < PREFIX_BYTES {
+        match self.received < PREFIX_BYTES {
             true => PREFIX_BYTES,
             false => (u32::from_be_bytes(length) as usize).saturating_add(PREFIX_BYTES),
         }
@@ -272,18 +274,18 @@ impl Framing {
     /// Takes more data; returns how many bytes of the incomplete message have arrived.
     fn take_in(&mut self, mut data: &[u8]) -> usize {
         while data.has_remaining() {
-            let count = data.len().min(self.wanted() - self.come);
-            if let Some(prefix) = self.prefix.get_mut(self.come..) {
+            let count = data.len().min(self.wanted() - self.received);
+            if let Some(prefix) = self.prefix.get_mut(self.received..) {
                 let count = prefix.len().min(count);
                 prefix[..count].copy_from_slice(&data[..count]);
             }
             data.advance(count);
-            self.come += count;
-            if self.come >= PREFIX_BYTES && self.come == self.wanted() {
-                self.come = 0;
+            self.received += count;
+            if self.received >= PREFIX_BYTES && self.received == self.wanted() {
+                self.received = 0;
             }
         }
-        self.come
+        self.received
     }
 }
 
@@ -341,7 +343,7 @@ mod tests {
         assert!(is_refused(&two));
         assert!(![&one, &three, &four].into_iter().any(is_refused));
         drop((one, two, three, four));
-        assert_eq!(partial_messages.board().bytes, 0);
+        assert_eq!(partial_messages.inner().bytes, 0);
     }
 
     #[tokio::test]
@@ -354,7 +356,7 @@ mod tests {
         tokio::task::yield_now().await;
         partial_messages.arrival().hold(1);
         assert!(waiting.await.expect("it hears of it").is_err());
-        assert_eq!(partial_messages.board().bytes, 0);
+        assert_eq!(partial_messages.inner().bytes, 0);
     }
 
     #[test]
@@ -363,7 +365,7 @@ mod tests {
         let mut arrival = partial_messages.arrival();
         arrival.hold(5);
         arrival.hold(0);
-        assert!(partial_messages.board().parts.is_empty());
+        assert!(partial_messages.inner().parts.is_empty());
     }
 
     /// When the beginning of a message of so many bytes is passed on.

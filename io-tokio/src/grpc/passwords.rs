@@ -61,8 +61,8 @@ impl Passwords {
         hashed.await?.map_err(|error: bcrypt::BcryptError| Status::internal(error.to_string()))
     }
 
-    /// Whether a user's password has that hash. Longer ones than can be hashed are cut: older etcds
-    /// did so when users set theirs.
+    /// Whether a user's password has that hash. A password that is too long for bcrypt is
+    /// truncated, as older releases of etcd did when the password was set.
     pub(super) async fn is_right(
         &self,
         user: &str,

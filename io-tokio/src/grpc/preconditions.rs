@@ -1,4 +1,5 @@
-//! Checks every call before its request is read.
+//! Checks every call before its request is read: the cluster version must be known, this member
+//! must serve that kind of call, and there must be a leader if the client requires one.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

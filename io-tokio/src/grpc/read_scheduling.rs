@@ -1,5 +1,9 @@
-//! Decides when and where a read of keys runs: at once, in pieces, beside the serving threads, or
+//! Decides when and where a read of keys runs: at once, in pieces, outside the serving threads, or
 //! when there is memory for its answer.
+//!
+//! A read uses a *view*, an immutable snapshot of the keys. A *piece* is an encoded part of one
+//! large response, and a *chunk* is one message of a `RangeStream`. A *turn* is the right to
+//! proceed that a request gets from a queue.
 
 use bytes::Bytes;
 use futures_core::Stream;
@@ -18,7 +22,7 @@ use crate::metrics::{Calls, Waits};
 use crate::status::{read_status, status};
 use crate::transport::ConnectionNumber;
 
-/// Steps of reads, by etcd's names.
+/// Names of steps in the trace of a slow read, as in etcd.
 const AGREED: &str = "agreement among raft nodes before linearized reading";
 const ASSEMBLED: &str = "assemble the response";
 /// Two steps that etcd does not have.

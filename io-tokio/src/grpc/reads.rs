@@ -1,4 +1,7 @@
-//! Reads from views. All calls into the core's read functions are here.
+//! Reads from *views*, which are immutable snapshots of the keys and of the member's status. All
+//! calls into the core's read functions are here.
+//!
+//! A *chunk* is one message of a `RangeStream`. A *piece* is an encoded part of one large response.
 
 #[doc(hidden)]
 pub use crate::released::in_grpc_reads::*;
@@ -186,7 +189,7 @@ pub(super) fn hash(view: &View) -> Result<pb::HashResponse, Status> {
     Ok(pb::HashResponse { header: Some(view.header(view.kv().revision())), hash })
 }
 
-/// A view with these facts and without keys.
+/// Creates a view that has this member status and no keys.
 #[doc(hidden)]
 pub fn view_without_keys(facts: Facts) -> View {
     let keys = Mvcc::open(Arc::new(Rows::default())).expect("reading nothing cannot fail");

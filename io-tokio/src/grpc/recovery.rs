@@ -1,5 +1,7 @@
-//! The calls that a member answers without a leader: its status, and its recovery. The core
-//! [decides](quorate_core::lifecycle::recovery) each step of that.
+//! The calls that a member answers without a leader: its status, and its *recovery*, which makes it
+//! the only voter after a majority was lost. The core [decides](quorate_core::lifecycle::recovery)
+//! each step of a recovery. One step asks the other members for a *promise*, which is their consent
+//! to the recovery.
 
 use std::time::Duration;
 
@@ -24,7 +26,7 @@ use crate::status::status;
 use crate::transport::Dialer;
 use crate::transport::peers::SharedLifecycle;
 
-/// A member that takes longer to promise counts as lost.
+/// How long to wait for another member's promise. A member that takes longer counts as lost.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Time limit of listing the backup.
 const LIST_MAX: Duration = Duration::from_secs(20);
@@ -32,7 +34,7 @@ const LIST_MAX: Duration = Duration::from_secs(20);
 /// The recovery of one run of a member.
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
-    /// Set when this member must stop for it.
+    /// Set when a recovery was accepted, for which this member must stop.
     pub(crate) accepted: SetOnce<Revisions>,
 }
 
@@ -91,7 +93,7 @@ impl ServiceContext {
                     Step::Accept(revisions) => break revisions,
                 }
             };
-            // An error means that another command has asked for the same.
+            // An error means that another command has already started the recovery.
             let _ = recovery.accepted.set(revisions);
             self.cluster_status().map(Response::new)
         };

@@ -1,4 +1,7 @@
 //! Routes calls to the services, and counts their results.
+//!
+//! A member that cannot serve *screens* its calls first, and may send their clients to other
+//! members (`callers.rs`). A *gateway* is a `quorate gateway` process in front of the members.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -184,7 +187,7 @@ impl Inner {
             "v3lockpb.Lock" => self.lock.clone().call(request),
             "v3electionpb.Election" => self.election.clone().call(request),
             "grpc.health.v1.Health" => self.health.clone().call(request),
-            _ => return Err(nowhere(path)),
+            _ => return Err(unknown_method(path)),
         })
     }
 }
@@ -280,7 +283,7 @@ impl Services {
         });
         let call_context = call_context.map(Box::new);
         let answering = match caller {
-            _ if method.is_none() => refused(nowhere(request.uri().path())),
+            _ if method.is_none() => refused(unknown_method(request.uri().path())),
             Some(caller) if caller.needs_screening(core) => {
                 self.clone().screen(caller, kind, request)
             }
@@ -308,7 +311,8 @@ impl Services {
         checked.map_err(status).and_then(|()| self.begin(request)).unwrap_or_else(refused)
     }
 
-    /// A gateway gets its report also with a refusal, as from a member without a leader.
+    /// Like `admit`, and adds the report that a gateway asks for to the response headers. The
+    /// report is added even to an error, such as that of a member without a leader.
     fn admit_and_report(&self, kind: CallKind, request: Request<Body>) -> ResponseFuture {
         let Some(report) = self.0.gateways.handle_probe(&self.0.context.core, request.headers())
         else {
@@ -320,7 +324,7 @@ impl Services {
         }))
     }
 
-    /// Admits a call to a member in trouble, or sends it away.
+    /// Admits or refuses a call while this member cannot serve, or after its process was paused.
     fn screen(self, caller: Caller, kind: CallKind, request: Request<Body>) -> ResponseFuture {
         Box::pin(async move {
             match caller.screen(&self.0.context, request).await {
@@ -369,7 +373,7 @@ impl Service<Request<Body>> for Services {
 }
 
 /// The error for an unknown method, in the words of etcd's transport.
-fn nowhere(path: &str) -> Status {
+fn unknown_method(path: &str) -> Status {
     let name = path.strip_prefix('/').unwrap_or(path);
     let Some((service, name)) = name.rsplit_once('/') else {
         return Status::unimplemented(format!("malformed method name: {path:?}"));
@@ -383,7 +387,8 @@ fn nowhere(path: &str) -> Status {
 /// A call in progress, whose result is counted.
 pub struct Counted {
     answering: ResponseFuture,
-    /// Taken at the first poll, because a call that is answered at once needs no ending.
+    /// Taken at the first poll. Only a call that is still pending then needs a future that ends it
+    /// early.
     caller: Option<(Caller, CoreHandle)>,
     record: Option<CallRecord>,
 }
@@ -404,7 +409,7 @@ impl Future for Counted {
             (Poll::Pending, Some(record)) => ready!(record.poll_ending(cx)).into_http(),
             (Poll::Pending, None) => return Poll::Pending,
         };
-        let answer = with_gos_words(reply_memory::attach_body(answer));
+        let answer = with_etcd_size_error(reply_memory::attach_body(answer));
         Poll::Ready(Ok(match self.record.take() {
             Some(record) => record.count_result(answer),
             None => answer,
@@ -474,7 +479,7 @@ impl Drop for CallRecord {
 }
 
 /// Replaces tonic's error for a message that is too large by that of etcd's transport.
-fn with_gos_words(mut answer: Response<Body>) -> Response<Body> {
+fn with_etcd_size_error(mut answer: Response<Body>) -> Response<Body> {
     if code_of(answer.headers()) == Some(Code::OutOfRange)
         && let Some(status) = Status::from_header_map(answer.headers())
     {

@@ -125,18 +125,18 @@ impl Trace {
         took
     }
 
-    /// Logs a slow call. `tell` gets the size of the response.
+    /// Logs a slow call. `summarize` gets the response and its size.
     pub(super) fn log<T: Message>(
         &self,
         took: Duration,
         thresholds: SlowThresholds,
         origin: &Origin,
         answer: &Result<Response<T>, Status>,
-        tell: impl FnOnce(Option<&T>, usize) -> CallSummary,
+        summarize: impl FnOnce(Option<&T>, usize) -> CallSummary,
     ) {
         let answered = answer.as_ref().ok();
         let waits = answered.map(|_| describe_waits(self.waits, took));
-        let summary = tell(answered.map(Response::get_ref), answered.map_or(0, bytes_of));
+        let summary = summarize(answered.map(Response::get_ref), answered.map_or(0, bytes_of));
         if took > thresholds.unary {
             self.log_stats(took, waits.as_deref(), origin, &summary);
         }
@@ -206,7 +206,7 @@ impl Trace {
         );
     }
 
-    /// Lists the steps that took a large share of the limit, and counts them.
+    /// Lists and counts the steps that took more than their even share of `TRACED`.
     fn slow_steps(&self, number: u32) -> (String, usize) {
         let done = self.steps.iter().flatten();
         let step_threshold = TRACED / u32::try_from(done.clone().count() + 1).unwrap_or(1);
@@ -269,7 +269,8 @@ pub(super) fn of_range(
         }
     }
     let count = answer.map_or(0, |answer| answer.count);
-    // The keys of a large response are no longer in it.
+    // The keys of a large response are encoded separately and missing from `kvs`, so their number
+    // is derived from the count.
     let found = match answer {
         Some(answer) if !answer.kvs.is_empty() => answer.kvs.len() as i64,
         _ if request.count_only => 0,

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Invariants
-//! - Both ways send the same response.
-//! - At most one message and one frame after it are read from the body before the way is chosen.
+//! - Both paths send the same response.
+//! - At most one message and one frame after it are read from the body before the path is chosen.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -5,8 +5,8 @@
 //!        <── responses ── Frames, polled when the client has room <── core
 //! ```
 //!
-//! Requests are received even if the client does not read; the core holds its responses, and limits
-//! them. The client may close its side and keep receiving. A watch ends when its user loses the
+//! Requests are received even if the client does not read. The core buffers the responses, up to a
+//! limit. The client may close its side and keep receiving. A watch ends when its user loses the
 //! permission for it: the core then tells the client.
 
 use std::pin::Pin;

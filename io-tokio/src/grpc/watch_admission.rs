@@ -24,7 +24,8 @@ use super::{Credentials, ServiceContext};
 use crate::accounts::{Accounts, CallFigures};
 use crate::status::parse_cancel_reason;
 
-/// With so many unanswered creations, a stream is not read until its client reads.
+/// When this many creations are unanswered, the stream's requests are not read until its client
+/// reads responses.
 const CREATIONS_MAX: usize = 8_192;
 /// The ID in a response that ends all watches.
 pub(super) const NO_WATCH: i64 = -1;

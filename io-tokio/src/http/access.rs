@@ -89,8 +89,8 @@ pub struct Access {
 pub struct Grant(Option<HeaderValue>);
 
 impl Access {
-    /// Accepts a request; the error is the response to one that is refused, or that only asks for
-    /// permission.
+    /// Checks a request. The error is the response to a refused request, or to a CORS preflight
+    /// request.
     pub fn judge<B>(&self, request: &Request<B>) -> Result<Grant, Box<Page>> {
         let is_secure = request.extensions().get::<IsSecure>().is_some();
         let host = host_of(request);

@@ -1,4 +1,7 @@
 //! Checks whether the member is alive, ready and healthy.
+//!
+//! A *view* is an immutable snapshot of the applied state, and its *facts* are all of it but the
+//! keys. A member is *fenced* while its state is corrupt and awaits the leader's snapshot.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -42,8 +45,8 @@ impl Probe for CoreHandle {
 /// A single health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Check {
-    /// This member works. A restart would not help while the leader's snapshot replaces its store,
-    /// so it need not be readable then.
+    /// This member works. Its store need not be readable while it is fenced: a restart would not
+    /// help while the leader's snapshot replaces the store.
     Alive,
     /// No CORRUPT alarm is active.
     DataCorruption,

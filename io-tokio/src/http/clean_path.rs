@@ -14,7 +14,7 @@ use super::pages::Page;
 /// The redirection to the clean path; `None` if the path is clean.
 pub(crate) fn redirection<B>(request: &Request<B>) -> Option<Page> {
     let path = request.uri().path();
-    // `*` and the empty path of CONNECT are no paths of pages.
+    // `*` and the empty path of CONNECT do not begin with a slash, and are not redirected.
     let mut target = cleaned(path.strip_prefix('/')?);
     if target == path {
         return None;

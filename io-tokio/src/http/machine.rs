@@ -1,4 +1,6 @@
-//! The pages that need no leader, and no member yet: a machine says what it waits for.
+//! The pages that work without a leader, and even before this machine has opened a member. They say
+//! what the machine waits for, and accept the command for a *recovery*, which makes this member the
+//! only voter after a majority was lost.
 //!
 //! Invariants
 //! - No page calls a machine ready or healthy for clients before it serves them.
@@ -130,7 +132,8 @@ impl MachinePages {
         surface: Surface,
         request: Request<()>,
     ) -> Result<QuorateClusterStatus, Status> {
-        // A browser names the origin of each POST, also of a page that has taken this host's name.
+        // A browser sends `Origin` with each POST, even after DNS rebinding. Refusing that header
+        // keeps web pages from sending commands.
         if request.method() != Method::POST || request.headers().contains_key(ORIGIN) {
             return Err(Status::permission_denied("use `quorate ctl cluster` for this page"));
         }

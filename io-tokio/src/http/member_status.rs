@@ -1,4 +1,7 @@
 //! The status that a member reports to the others, and that the console shows.
+//!
+//! It comes from a *view*, an immutable snapshot of the applied state. The role is `fenced` while
+//! the member's state is corrupt, and `paused` while it gets no entries because its disk is full.
 
 use quorate_core::View;
 use quorate_core::member::{Facts, MemberKind};

@@ -36,8 +36,8 @@ pub(super) fn vars(facts: &Facts) -> String {
     format!("{{\n{}\n}}\n", lines.join(",\n"))
 }
 
-/// The state of raft, with IDs in hex. Views contain neither the member's vote nor the progress of
-/// followers.
+/// The state of Raft, with IDs in hex. The member's published status contains neither its vote nor
+/// the progress of followers.
 fn raft_status(facts: &Facts) -> Value {
     let role = &facts.role;
     let state = match role.leader {

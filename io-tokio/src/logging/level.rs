@@ -1,6 +1,6 @@
 //! The level of the process's log, which can change while the process runs.
 //!
-//! Each place that logs remembers whether its level is on, so a level that is off takes no lock.
+//! Each logging call site caches whether its level is on, so a level that is off takes no lock.
 
 use std::sync::Arc;
 

@@ -68,7 +68,7 @@ pub const FATAL: &str = "quorate::fatal";
 
 /// Most bytes that wait for one output, besides one line.
 const QUEUED_BYTES_MAX: usize = 1 << 20;
-/// At the end of the process, an output is given up if it takes no line for so long.
+/// At the end of the process, an output is abandoned if it accepts no line for this long.
 const STALL_MAX: Duration = Duration::from_secs(1);
 
 /// The writers of the process's log, one for each output.

@@ -28,7 +28,8 @@ impl<T> Default for LastLogged<T> {
 }
 
 impl<T: PartialEq> LastLogged<T> {
-    /// Whether to log a problem now: not if it was logged a short time ago.
+    /// Returns whether to log a problem now, and if so, records it as logged. Returns false if it
+    /// was logged a short time ago.
     pub fn is_due(&mut self, problem: T) -> bool {
         self.0.retain(|(_, at)| at.elapsed() < INTERVAL);
         let is_known = self.0.iter().any(|(logged, _)| *logged == problem);

@@ -7,7 +7,7 @@
 //!
 //! Invariants
 //! - A writer waits for a rename at most. Another thread compresses and deletes old files.
-//! - Behind a link, the file itself is renamed. No rename replaces an old file.
+//! - If the path is a link, the file that it leads to is renamed. No rename replaces an old file.
 //! - If the disk budget has no room for another full file, a rotation deletes as much as it adds:
 //!   the logs stop growing, but do not shrink.
 //! - New and compressed files have the owner and the mode of the file that they replace.
@@ -121,7 +121,8 @@ impl Rotator {
     }
 }
 
-/// Two rotations can have the same time, since clocks are coarse and can be set back.
+/// Returns a free name for an old file, advancing `time` if needed. Two rotations can have the same
+/// time, since clocks are coarse and can be set back.
 fn unused_name(file: &Path, mut time: OffsetDateTime) -> io::Result<PathBuf> {
     let (stem, end) = name_of(file);
     loop {
@@ -180,8 +181,8 @@ impl Cleaner {
         }
     }
 
-    /// Deletes the oldest file if another full one does not fit. Compressed files are smaller, so
-    /// more of them go, but no more than a full file takes.
+    /// Deletes the oldest file if another full one does not fit on the disk. Compressed files are
+    /// smaller, so several may be deleted, but together no more than the size of a full file.
     fn make_room(&self) -> io::Result<()> {
         let mut old = self.old()?;
         let bytes_max = self.rotation.bytes_max();
@@ -220,7 +221,7 @@ impl Cleaner {
                 fs::remove_file(path)?;
                 has_deleted = true;
             } else if self.rotation.is_compressed && is_plain {
-                // A file that stays as it is must not keep older ones from being deleted.
+                // A failed compression must not keep older files from being deleted.
                 let _ = compress(path);
             }
         }

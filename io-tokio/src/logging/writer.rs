@@ -19,7 +19,8 @@ use crate::mutex::Mutex;
 
 /// Longest wait for an output that takes its last lines slowly.
 pub(super) const FLUSH_MAX: Duration = Duration::from_secs(5);
-/// Pause until an idle writer offers its notice again to an output that has refused it.
+/// How long an idle writer waits before it retries a notice of dropped lines that the output
+/// refused.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The ways in which logs differ.
@@ -27,7 +28,7 @@ pub(super) struct Policy {
     /// The name of the thread that empties the queue. Without one, lines are written at once.
     pub(super) thread: Option<&'static str>,
     pub(super) overflow: Overflow,
-    /// A flush gives up an output that takes no line for so long.
+    /// A flush abandons an output that accepts no line for this long.
     pub(super) stall_max: Duration,
     /// Makes the line that says how many were dropped.
     pub(super) notice: Box<dyn Fn(u64) -> Vec<u8> + Send + Sync>,
@@ -60,8 +61,8 @@ struct Shared {
 struct Queue {
     lines: VecDeque<Vec<u8>>,
     bytes: usize,
-    /// Dropped lines that the output has not been told of.
-    untold: u64,
+    /// Dropped lines that no notice in the output has reported yet.
+    unreported: u64,
     /// Whether a line was taken out, and is being written.
     is_writing: bool,
     /// Whether a flush waits for one more attempt at the notice.
@@ -113,7 +114,7 @@ impl Writer {
             queue.bytes += line.len();
             queue.lines.push_back(line);
         }
-        queue.untold += dropped;
+        queue.unreported += dropped;
         drop(queue);
         has_work.notify_one();
         for _ in 0..dropped {
@@ -122,12 +123,12 @@ impl Writer {
     }
 
     /// Waits until all lines are written, unless the output stalls. Returns the number of lines
-    /// that the output neither has nor was told of.
+    /// that were neither written nor reported in a notice.
     pub(super) fn flush(&self) -> u64 {
         let Shared { policy, queue, has_work, has_written, .. } = &*self.0;
         if policy.thread.is_none() {
             self.0.write(&[]);
-            return queue.lock().untold;
+            return queue.lock().unreported;
         }
         let (mut queue, begun) = (queue.lock(), Instant::now());
         queue.is_retry_due = true;
@@ -141,7 +142,7 @@ impl Writer {
                 break;
             }
         }
-        queue.untold + queue.lines.len() as u64 + u64::from(queue.is_writing)
+        queue.unreported + queue.lines.len() as u64 + u64::from(queue.is_writing)
     }
 }
 
@@ -178,9 +179,9 @@ impl Shared {
     /// Writes the notice if one is due, then the line. Returns whether nothing is left to write.
     fn write(&self, line: &[u8]) -> bool {
         let mut output = self.output.lock();
-        let untold = self.queue.lock().untold;
-        if untold > 0 && output.write_line(&(self.policy.notice)(untold)).is_ok() {
-            self.queue.lock().untold -= untold;
+        let unreported = self.queue.lock().unreported;
+        if unreported > 0 && output.write_line(&(self.policy.notice)(unreported)).is_ok() {
+            self.queue.lock().unreported -= unreported;
         }
         if !line.is_empty() {
             output.write_line(line).unwrap_or_else(|error| self.count_dropped(&error));
@@ -190,11 +191,11 @@ impl Shared {
         for _ in 0..output.poll_cut_lines() {
             self.count_dropped(&io::Error::other("the file ended in half a line"));
         }
-        self.queue.lock().untold == 0 && !output.has_unfinished_line()
+        self.queue.lock().unreported == 0 && !output.has_unfinished_line()
     }
 
     fn count_dropped(&self, reason: &io::Error) {
-        self.queue.lock().untold += 1;
+        self.queue.lock().unreported += 1;
         (self.policy.on_drop)(reason);
     }
 }

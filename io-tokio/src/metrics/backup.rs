@@ -1,4 +1,7 @@
 //! Metrics of the continuous backup.
+//!
+//! A *timeline* holds the objects of one cluster's history. A *base* is a full copy of the store,
+//! and a *span* is a base with the changes that follow it without a gap.
 
 use std::sync::atomic::AtomicU64;
 

@@ -1,4 +1,5 @@
-//! Metrics with values from the newest view, set on each request.
+//! Metrics that are set on each request from the newest *view*, an immutable snapshot of the
+//! applied state. Its *facts* are all of it but the keys. A *barrier* is Raft's ReadIndex.
 
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -19,7 +20,7 @@ pub(super) struct FactGauges {
     applied: Gauge,
     pending: Gauge,
     disk_low: Gauge,
-    /// Set by the replica's notes.
+    /// 1 while the member cannot serve. It is set by events of the Raft loop, not from the view.
     pub(super) unfit: Gauge,
     voters: Gauge,
     voters_wanted: Gauge,

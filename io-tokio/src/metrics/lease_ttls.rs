@@ -10,7 +10,7 @@ use quorate_core::counters::LeaseTtls;
 
 use crate::mutex::Mutex;
 
-/// The histogram, as of the newest view. Clones share the values.
+/// The histogram, as of the last request for the metrics. Clones share the values.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LeaseTtlHistogram(Arc<Mutex<LeaseTtls>>);
 

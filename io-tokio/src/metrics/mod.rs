@@ -1,5 +1,7 @@
 //! The server's metrics, under etcd's names.
 //!
+//! A *view* is an immutable snapshot of the applied state. Its *facts* are all of it but the keys.
+//!
 //! ```text
 //! counters   updated when something happens                     etcd_server_proposals_failed_total
 //! facts      read from the newest view when the page is read    etcd_server_has_leader
@@ -274,7 +276,8 @@ impl Metrics {
         }
     }
 
-    /// Formats the metrics that are true before a member is open. Zeros would raise false alerts.
+    /// Formats only the metrics that are meaningful before a member is open. Zeros in the others
+    /// would raise false alerts.
     pub(crate) fn text_without_member(&self) -> String {
         const PARTS: [&str; 6] =
             ["process_", "_leader", "_version", "_build_info", "_certificate_", "_tls_"];

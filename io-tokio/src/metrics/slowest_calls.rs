@@ -1,7 +1,8 @@
 //! Sums up what the slowest hundredth of the reads and of the writes has waited for.
 //!
-//! A threshold follows the 99th percentile. Each call above it raises it by one step, and each
-//! other call lowers it by a 99th of that step. So it rests where one call in a hundred is above.
+//! A threshold follows the 99th percentile. Each call above the threshold raises it by one step,
+//! and each other call lowers it by a 99th of that step. So it settles where one call in a hundred
+//! is above it.
 //!
 //! Invariants
 //! - A fast call costs one load and one store, and no memory.
@@ -18,7 +19,7 @@ use prometheus_client::metrics::MetricType;
 
 use super::to_gauge_value;
 
-/// A step of the threshold is this fraction (1/32) of it.
+/// One step is the threshold divided by this number.
 const STEP_PART: u64 = 32;
 /// The threshold of a new member. It is low, because it rises 99 times as fast as it falls.
 const FIRST_THRESHOLD_NANOS: u64 = 20_000;

@@ -50,7 +50,7 @@ impl Op {
 pub struct Work {
     applied: Timings,
     ranges: Timings,
-    /// Turns that applied entries for longer than `--warning-apply-duration`.
+    /// Batches of entries that took longer to apply than `--warning-apply-duration`.
     pub slow_applies: Count,
     /// An event counts once for each watch that gets it.
     pub(crate) sent_events: Count,
@@ -92,7 +92,8 @@ impl Work {
         }
     }
 
-    /// Records an applied entry. `took`: time from the start of its turn to the answer.
+    /// Records an applied entry. `took` is the time from the first entry of its batch to its
+    /// answer.
     pub fn note_applied(&self, op: Op, is_success: bool, took: Duration) {
         self.applied.observe(op as usize, is_success, took);
     }

@@ -1,4 +1,5 @@
-//! Copies the store into a segment's checkpoint, on a thread of its own.
+//! Copies the store into a segment's checkpoint, on a thread of its own. A *segment* is one part of
+//! a recording: a copy of the store (its *checkpoint*), and all inputs after it.
 
 use std::fs;
 use std::io;
@@ -49,7 +50,7 @@ impl StoreCopy {
         let is_over = Arc::new(AtomicBool::new(false));
         let ended = Arc::clone(&is_over);
         let thread = crate::background::start("checkpoint", 0, move || {
-            // A file without this ending is complete.
+            // The copy gets its final name only when it is complete.
             let part = self.path.with_extension("checkpoint.part");
             let copied = self.write(&part, &is_over);
             let copied = copied.and_then(|bytes| fs::rename(&part, &self.path).map(|()| bytes));

@@ -6,15 +6,16 @@
 //!        '--snapshot of the store---------> thread for one copy     --> N.checkpoint
 //! ```
 //!
-//! A state is deterministic, and most of what it needs is in its store. So a segment begins with a
-//! copy of the store, and has every input after it. `quorate-sim replay --recording DIR` opens a
-//! state from the copy and feeds it the inputs. The format is in [`quorate_core::recording`].
+//! The state machine is deterministic, and most of what it needs is in its store. So a *segment*,
+//! one part of a recording, begins with a copy of the store, and has every input after it.
+//! `quorate-sim replay --recording DIR` opens a state from the copy and feeds it the inputs. The
+//! format is in [`quorate_core::recording`].
 //!
 //! Invariants:
 //! - The state's thread never waits: not for the disk, and not for the recorder's thread, which
 //!   holds the queue's lock only to take the queue's content out.
 //! - Events that do not fit into the queue, or cannot be written, leave a gap. A new segment begins
-//!   behind it.
+//!   after it.
 //! - The folder has at most the size that the flag says. The oldest segments are removed first.
 //! - Every write asks the disk budget, and segments are removed when the member needs their space.
 //! - While values are hashed, the folder has no segment with values in clear.
@@ -63,7 +64,7 @@ pub(crate) struct RecordedState<S> {
     recorder: Recorder,
 }
 
-/// Has the state recorded, which must not have had an input yet.
+/// Wraps the state machine so that its inputs are recorded. It must not have had an input yet.
 pub(crate) fn record<R, S>(parts: Parts<R, S>, recorder: Recorder) -> Parts<R, RecordedState<S>> {
     parts.map(|replica| replica, |machine| RecordedState { machine, recorder })
 }

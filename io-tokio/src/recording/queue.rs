@@ -1,4 +1,5 @@
-//! The queue between the state's thread and the recorder's.
+//! The queue between the state machine's thread and the recorder's. A *segment* is one part of a
+//! recording: a copy of the store (its *checkpoint*), and all events after it.
 
 use std::mem;
 use std::sync::Arc;
@@ -65,7 +66,7 @@ impl Queue {
         self.content.lock().works.push(work);
     }
 
-    /// Takes out all work. Returns false with it if no more will come.
+    /// Takes out all work. The second value is false if no more will come.
     pub(super) fn take(&self) -> (Vec<Work>, bool) {
         let content = &mut *self.content.lock();
         content.bytes = 0;
@@ -83,7 +84,7 @@ impl Queue {
         self.needs_segment.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a segment was asked for. Says so once.
+    /// Returns whether a segment was asked for, and clears that request.
     pub(super) fn take_need(&self) -> bool {
         self.needs_segment.load(Ordering::Relaxed)
             && self.needs_segment.swap(false, Ordering::Relaxed)

@@ -1,4 +1,7 @@
 //! The part of the recorder on the state's thread: it turns what happens to the state into events.
+//!
+//! A *segment* is one part of a recording: a copy of the store (its *checkpoint*), and all events
+//! after it. A *drain* is the moment at which all waiting outputs of the state have been taken.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -32,13 +35,14 @@ pub(crate) struct Recorder {
     /// The last entry applied since the last drain.
     applied: Option<Applied>,
     last_proposal: u64,
-    /// The last inputs of kinds that a state needs only the last of, for the next segment.
+    /// The latest input of each kind for which only the latest one matters, such as the role. They
+    /// are repeated at the beginning of the next segment.
     context: Vec<Action>,
     /// Number of the last batch for the store.
     sent: u64,
     /// The store's content, and the last batch in it.
     stored: (u64, Arc<dyn StateRead>),
-    /// The present segment needs a checkpoint with this batch.
+    /// Set while the present segment has no checkpoint: the batch that the checkpoint must include.
     needs_checkpoint: Option<u64>,
     /// Whether events are missing since the last one that was recorded.
     has_gap: bool,
@@ -130,7 +134,7 @@ impl Recorder {
         self.has_gap = !self.queue.add_event(&Event { after, action: Some(action) });
     }
 
-    /// Notes an output. Only the next drain is recorded.
+    /// Notes an output. Outputs are not recorded one by one, but summarized in the next drain.
     pub(super) fn note_output(&mut self, output: &StateOutput) {
         self.outline.push(output);
         match output {

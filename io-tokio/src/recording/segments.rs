@@ -1,4 +1,5 @@
-//! The folder of a recording, and the files in it.
+//! The folder of a recording, and the files in it. A *segment* is one part of a recording: a copy
+//! of the store (its *checkpoint*), and all inputs after it.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -14,8 +15,9 @@ use tracing::warn;
 
 use crate::disk::budget::SpaceClaim;
 
-/// The parts of the largest size. There are two segments, and each has a part for its inputs and
-/// one for its checkpoint. The last part is for what arrives before the next segment begins.
+/// The size limit is divided into this many parts. There are two segments, and each has a part for
+/// its inputs and one for its checkpoint. The last part is for what arrives before the next segment
+/// begins.
 const PARTS: u64 = 5;
 
 /// The endings of a segment's files. The last one is that of an incomplete copy.
@@ -76,7 +78,7 @@ impl Segments {
         Ok(self.files()?.is_empty())
     }
 
-    /// Returns false if there is none.
+    /// Removes the oldest segment. Returns false if there is none.
     fn remove_oldest(&self) -> io::Result<bool> {
         let oldest = self.files()?.into_iter().map(|file| file.segment).min();
         oldest.map_or(Ok(false), |segment| self.remove(segment).map(|()| true))

@@ -1,4 +1,5 @@
-//! The recorder's thread: writes the queue's content to the files.
+//! The recorder's thread: writes the queue's content to the files. A *segment* is one part of a
+//! recording: a copy of the store, and all inputs after it. A *gap* means that events were lost.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use super::hasher::ValueHasher;
 use super::queue::{Queue, Work};
 use super::segments::{RecordFile, Segments};
 
-/// How often the queue is emptied: what a killed member loses.
+/// How often the queue is written out. A killed member loses the events of at most this time.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Pause after a gap, before a new segment: each costs a copy of the store.
 const GAP_PAUSE: Duration = Duration::from_secs(60);
@@ -31,7 +32,7 @@ pub(super) struct Writer {
     copying: Option<CopyTask>,
     /// Whether a new segment was asked for, because the present one is full.
     has_asked: bool,
-    /// Whether its loop has begun. It begins again after a panic, which loses events.
+    /// Whether `run` has been called before. It is called again after a panic, which loses events.
     has_run: bool,
     /// When to ask for a new segment after a gap.
     resume_at: Option<Instant>,
@@ -76,7 +77,7 @@ impl Writer {
             if !has_more {
                 break;
             }
-            // After a failure, the next turn tries again.
+            // After a failure, the next iteration tries again.
             if self.segments.give_space_back().unwrap_or(false) && self.inputs.is_some() {
                 self.copying = None;
                 self.leave_gap("the member needs the disk space");
@@ -125,7 +126,7 @@ impl Writer {
     }
 
     fn begin(&mut self, mut beginning: Beginning) -> io::Result<()> {
-        // This ends a copy that takes longer than its segment.
+        // This cancels the previous segment's copy of the store if it is still running.
         self.copying = None;
         if self.inputs.take().is_none() && beginning.reason() != Reason::Started {
             beginning.set_reason(Reason::Gap);

@@ -67,7 +67,8 @@ impl Connector {
         Ok(Self { dialer, proxies: Proxies::new(variable), idle: Arc::default() })
     }
 
-    /// A metadata service has no TLS. A proxy would see the keys, and get those of its own machine.
+    /// Returns a connector for the cloud's metadata service, which bypasses the HTTP proxy. That
+    /// service has no TLS, so a proxy would see the keys, and would get those of its own machine.
     pub(super) fn for_metadata(&self) -> Self {
         let mut other = Self { idle: Arc::default(), ..self.clone() };
         other.proxies.http = None;
@@ -146,7 +147,7 @@ impl Connector {
         let wire = dialer.wire(url, b"http/1.1").await.map_err(|error| error.to_string())?;
         let begun = http1::handshake(TokioIo::new(wire)).await;
         let (sender, connection) = begun.map_err(|error| innermost(&error))?;
-        // Its errors reach the sender. It ends when that is dropped.
+        // The connection's errors reach the sender. The task ends when the sender is dropped.
         tokio::spawn(connection);
         Ok(sender)
     }
@@ -181,7 +182,7 @@ impl HttpConnector for Connector {
 #[async_trait::async_trait]
 impl HttpService for Connector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        // With this kind, the library tries again.
+        // The library retries errors of the kind `Connect`.
         let failed = |why| HttpError::new(HttpErrorKind::Connect, io::Error::other(why));
         Ok(self.exchange(request).await.map_err(failed)?.map(Into::into))
     }

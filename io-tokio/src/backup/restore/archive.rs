@@ -1,4 +1,9 @@
-//! A backup as its readers see it: its timelines, and the way to a state in one of them.
+//! A backup as its readers see it, and the search for a past state in it.
+//!
+//! A *timeline* holds the objects of one cluster's history; its *origin* says where it branched
+//! off. A *span* is a full copy of the store (a *base*) and the changes that follow it without a
+//! gap. A *catalog* lists a timeline's spans. A *heartbeat* is an object by which a leader confirms
+//! that the backup is complete up to some time.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -46,7 +51,8 @@ impl Archive {
             return Err(explain::no_backup(&this));
         }
         if let Some(text) = timeline {
-            // Origins name a parent without its key.
+            // An origin names its parent timeline without the key's ID, so the name is also tried
+            // with the ID of the given key.
             let wanted = Timeline::parse(text).into_iter();
             let keyed = wanted.clone().map(|it| Timeline { key: this.bucket.inner.key_id(), ..it });
             let status = caller.command("status");
@@ -87,8 +93,9 @@ impl Archive {
         self.inventory = Inventory::default();
         self.inventory = Inventory::load(&self.bucket.inner)?;
         if let Location::Folder(_) = &self.location {
-            // A folder is listed in any order: of two objects that came meanwhile, the first may be
-            // missing. A second list has all that are as old.
+            // A folder is listed in no particular order: of two objects that were written during
+            // the listing, the earlier one may be missing. So the folder is listed again, and only
+            // objects up to the newest time of the first listing are kept.
             let all = self.inventory.timelines.values().flat_map(|it| &it.objects);
             let newest = all.map(|it| it.stored_ms).max();
             self.inventory.list_again(&self.bucket.inner)?;
@@ -116,7 +123,8 @@ impl Archive {
         self.inventory.timelines.get(&name.timeline).is_some_and(has_it)
     }
 
-    /// The timeline that is meant. `live` is the ID of the running cluster's, if it was asked.
+    /// Chooses the timeline to use. `live` is the ID of the running cluster's timeline, if the
+    /// cluster was asked.
     pub fn choose(&self, wanted: Wanted, live: Option<u64>) -> Result<Timeline, Failure> {
         let chosen = match (self.named, live) {
             (Some(named), _) => Ok(named),
@@ -126,7 +134,8 @@ impl Archive {
         chosen.map_err(|unclear| explain::unclear(self, &unclear))
     }
 
-    /// The flag that a recommended command needs to mean this timeline, after a space; or nothing.
+    /// Returns the `--timeline` flag, with a leading space, that a recommended command needs to
+    /// select this timeline. Empty if no flag is needed.
     pub fn flag_for(&self, timeline: Timeline) -> String {
         let is_given = self.named.is_some() && matches!(self.caller(), Caller::Command(_));
         if is_given || self.inventory.timelines.len() == 1 {
@@ -209,7 +218,8 @@ impl Archive {
         }
     }
 
-    /// A running cluster needs a moment to vouch for the time that has just passed.
+    /// Waits briefly for a heartbeat that covers the wanted time. A running cluster needs a moment
+    /// to confirm a time that has just passed.
     fn wait_for_heartbeat(&mut self, timeline: Timeline, wanted: Wanted) -> Result<(), Failure> {
         let Wanted::Time(time_ms) = wanted else { return Ok(()) };
         loop {

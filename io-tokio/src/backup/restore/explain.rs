@@ -1,4 +1,9 @@
-//! Says why a timeline or a state cannot be used, and what can.
+//! Explains why a timeline or a past state cannot be restored, and which ones can.
+//!
+//! A *timeline* holds the objects of one cluster's history; its *origin* says where it branched off
+//! its parent. A *span* is a full copy of the store (a *base*) and the *segments* of changes that
+//! follow it without a gap. A *heartbeat* is an object by which a leader confirms that the backup
+//! is complete up to some time. A *point* is a log position with its revision and time.
 
 use quorate_core::backup::{
     Catalog, Cause, Contents, Fault, Found, NotFound, Point, Span, Timeline, Unclear, Wanted,
@@ -9,12 +14,12 @@ use super::offers::Suggestions;
 use super::{Caller, Failure, time};
 use crate::clock::now_ms;
 
-/// A point in words.
+/// Formats a point as its revision and time.
 pub fn show(point: Point) -> String {
     format!("revision {} ({})", point.revision, time::show(point.time_ms))
 }
 
-/// Says how a timeline began, if its heartbeats do.
+/// Describes how a timeline began, if its heartbeats record that.
 pub fn origin(contents: &Contents) -> Option<String> {
     let origin = contents.origin()?;
     let how = match origin.cause() {
@@ -71,7 +76,7 @@ pub(super) fn no_backup(archive: &Archive) -> Failure {
     Failure::new(format!("{location} has no backup{found}; {advice}"))
 }
 
-/// Asks for a timeline.
+/// The error for a location at which the timeline cannot be chosen automatically.
 pub(super) fn unclear(archive: &Archive, unclear: &Unclear) -> Failure {
     let location = &archive.location;
     let all = archive.inventory.in_order();
@@ -135,7 +140,8 @@ pub fn known_until(contents: &Contents, found: &Found, wanted: Wanted) -> Option
     Some(format!("the backup is known to be true until {until}, {distance} earlier; {why}"))
 }
 
-/// The warning for a time that the leader's clock means otherwise than this machine's.
+/// The warning that the leader's clock, by which the wanted time is read, is over a second ahead of
+/// this machine's.
 pub(super) fn clock_ahead(
     archive: &Archive,
     contents: &Contents,

@@ -1,5 +1,7 @@
 //! Reads a past state from a backup, for `quorate backup` and for `--restore-from`.
 //!
+//! A *timeline* holds the objects of one cluster's history.
+//!
 //! ```text
 //!   Archive --timeline, state--> PastRows --raised revision, new members--> rows of a new member
 //! ```

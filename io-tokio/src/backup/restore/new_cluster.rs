@@ -21,11 +21,12 @@ use crate::bolt::as_saved;
 use crate::clock::now_ms;
 use crate::overlay::Overlay;
 
-/// Clocks that differ by more are not trusted to tell how long the backup has ended.
+/// If the backup's newest time is further ahead of this machine's clock, the clocks cannot be
+/// trusted to tell how long ago the backup ended.
 const SKEW_MS_MAX: u64 = 3_600_000;
 
-/// The number that raises this point's revision beyond all that the archive's clusters can have
-/// served.
+/// Returns the amount to add to this point's revision, so that it exceeds every revision that the
+/// archive's clusters can have served.
 pub fn bump(archive: &Archive, point: Point, has_peers: bool) -> Result<u64, Failure> {
     let highest = archive.inventory.highest();
     let now_ms = now_ms();
@@ -52,7 +53,8 @@ pub fn raise_to(main: i64) -> Vec<Write> {
     vec![record, meta::encode_revision(meta::SCHEDULED_COMPACT, main)]
 }
 
-/// The rows of a snapshot of a past state, with those of [`raise_to`] and this origin.
+/// Returns the rows of a past state as a snapshot has them, plus the rows of [`raise_to`] and the
+/// `origin`, which records where the new cluster's history branched off.
 pub fn of_past(
     past: Arc<dyn StateRead>,
     raised: Vec<Write>,

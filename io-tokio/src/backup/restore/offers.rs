@@ -1,4 +1,8 @@
-//! The states that a refusal recommends instead of the wanted one.
+//! Finds the states that an error message recommends when the wanted one cannot be restored.
+//!
+//! A *timeline* holds the objects of one cluster's history. A *span* is a full copy of the store (a
+//! *base*) and the *segments* of changes that follow it without a gap. A *route* is the base and
+//! the segments that are needed to restore one state.
 //!
 //! Invariant: a recommended state is in a span, and the printed flags choose it.
 
@@ -104,7 +108,8 @@ impl Suggestions<'_> {
         self.route(Wanted::Revision(point.revision))
     }
 
-    /// Says how the caller gets a state. A server takes only times, and not each state has its own.
+    /// Tells the caller how to restore a state. A server can select a state only by time, and
+    /// several states may share a time.
     fn way_to(&self, point: Point) -> String {
         let Point { position, revision, time_ms } = point;
         if self.route_to(point).is_none() {

@@ -10,8 +10,8 @@ use quorate_core::storage::{StateRead, Table};
 
 use super::archive::ProgressBucket;
 
-/// A snapshot of a past store. Scans of records are cheap while each goes on where the last ended;
-/// one that goes back reads all objects again.
+/// A snapshot of a past store. A scan of the key-value records is cheap if it continues where the
+/// last one ended. A scan that goes back reads all objects again.
 pub struct PastRows {
     bucket: ProgressBucket,
     /// The result of the first pass.

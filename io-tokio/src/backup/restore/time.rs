@@ -36,7 +36,7 @@ fn read<Z: TimeZone>(text: &str, now: &DateTime<Z>) -> Result<(DateTime<Z>, bool
         let age = chrono::Duration::from_std(age).map_err(|_| FORMS)?;
         return Ok((now.clone().checked_sub_signed(age).ok_or(FORMS)?, false));
     }
-    // Go prints a zone twice.
+    // Go prints a zone twice, as in `+0000 UTC`.
     let text = text.to_uppercase().replace("+0000 UTC", "Z").replace("UTC", "Z").replace('T', " ");
     let text = match (text.contains(':'), text.get(4..5) == Some("-")) {
         (true, false) => format!("{} {text}", now.date_naive()),

@@ -1,7 +1,10 @@
 //! One attempt of `--restore-from`, by the rules of [`quorate_core::backup::unattended`].
 //!
 //! A machine repeats the attempt until it succeeds, and logs a failure whenever its text changes.
-//! So these texts have no present time in them.
+//! So the error texts must not contain the current time.
+//!
+//! A *timeline* holds the objects of one cluster's history, and a *base* is a full copy of the
+//! store. The *source* is `--restore-from`, and the *destination* is `--backup-url`.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -59,7 +62,8 @@ impl RestoreSettings {
         member: &Path,
         caller: &Caller,
     ) -> Result<Staged, Failure> {
-        // Both may be one location. In this order, the source then never seems to be behind.
+        // Source and destination may be one location. The destination is listed first, so that the
+        // source never seems to be behind it.
         let destination = self.list_destination(caller)?;
         let named = self.request.timeline.map(|timeline| timeline.to_string());
         let mut source =

@@ -137,7 +137,8 @@ fn check_url(name: &str, variable: Variables<'_>) -> Result<(), String> {
     Err(format!("{name} is no URL; write http://HOST:PORT or https://HOST:PORT"))
 }
 
-/// The library reports a file that it cannot read, and needs none while its keys are valid.
+/// Refuses a token with control characters. An unreadable file is not an error here: the library
+/// reports that itself, and does not need the file while its keys are valid.
 fn check_token_file(path: &str) -> Result<(), String> {
     if read_text(path).is_ok_and(|token| token.contains(char::is_control)) {
         return Err(format!(
@@ -148,7 +149,8 @@ fn check_token_file(path: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// The file has the same names as the variables, in lower case.
+/// Reads the keys through `variable`, which looks in the environment or in the credentials file.
+/// The file uses the names of the variables, in lower case.
 fn keys(variable: Variables<'_>) -> Option<Result<Arc<AwsCredential>, String>> {
     let [key_id, secret_key, token] =
         ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"]
@@ -160,7 +162,8 @@ fn keys(variable: Variables<'_>) -> Option<Result<Arc<AwsCredential>, String>> {
     }))
 }
 
-/// The library panics at values that no header can carry.
+/// Refuses a value with control characters, because the library panics on values that no HTTP
+/// header can carry.
 pub(super) fn check(name: &str, value: String) -> Result<String, String> {
     match value.contains(char::is_control) {
         true => Err(format!("its setting {name} has a control character")),

@@ -1,4 +1,5 @@
-//! Objects as files that only their owner can read: they have the users' secrets.
+//! Stores a backup's objects as files. Only their owner can read them, because they contain the
+//! users' secrets. Each *timeline*, the objects of one cluster's history, has its own folder.
 
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -13,9 +14,10 @@ use super::{NoObject, ObjectVisitor, is_timeline};
 use crate::backup::envelope::OBJECT_BYTES_MAX;
 use crate::disk::budget::SpaceClaim;
 
-/// The most folders above a listed file. Foreign trees may be huge, and links may form a circle.
+/// The maximum depth of listed folders. Other people's trees may be huge, and links may form a
+/// cycle.
 const DEPTH_MAX: usize = 3;
-/// Stands between an object's name and a number while its file is written.
+/// Separates an object's name from a random number in the name of its temporary file.
 const DRAFT: char = '#';
 
 /// The folder that a `file://` URL names. It need not exist.
@@ -109,7 +111,8 @@ impl Folder {
         let path = self.0.join(path);
         let folder = path.parent().unwrap_or(&self.0);
         create(folder).map_err(failed("create", folder))?;
-        // Earlier releases left a timeline's folder and files readable. Only its owner can mend it.
+        // Earlier releases left a timeline's folder and files readable by everyone. Only the
+        // folder's owner can correct that, so a failure is ignored.
         let mode = fs::metadata(folder).map_or(0, |it| it.permissions().mode());
         if folder != self.0 && mode & 0o007 != 0 {
             let _ = fs::set_permissions(folder, Permissions::from_mode(mode & !0o007));
@@ -145,7 +148,7 @@ impl Folder {
 fn create(folder: &Path) -> io::Result<()> {
     let Some(parent) = folder.parent().filter(|_| !folder.is_dir()) else { return Ok(()) };
     create(parent)?;
-    // With this option it is no error if another thread was faster.
+    // With `recursive`, it is no error if another thread has just created the folder.
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     // The parent of the backup's folder may be unreadable.
     File::open(parent).map_or(Ok(()), |parent| parent.sync_all())

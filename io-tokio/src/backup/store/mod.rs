@@ -1,4 +1,7 @@
 //! Objects on S3 or in a folder, by their paths below the backup's URL.
+//!
+//! Each *timeline*, the objects of one cluster's history, has its own folder. *Foreign* objects and
+//! folders are those that no member writes.
 
 mod credentials;
 mod folder;
@@ -45,7 +48,7 @@ enum Backend {
 }
 
 impl Store {
-    /// For a member, whose machine does the waiting. Makes no connection.
+    /// Opens the store for a member, whose state machine retries failed calls. Makes no connection.
     pub(super) fn open(location: Location) -> Result<Self, String> {
         Self::new(location, false)
     }

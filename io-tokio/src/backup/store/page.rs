@@ -1,7 +1,7 @@
 //! A page of S3's answer to `ListObjectsV2`.
 //!
-//! A foreign key may have any characters, also such that XML forbids. It must not hide the others,
-//! so text that cannot be decoded is taken as it stands.
+//! A key that another program wrote may have any characters, even ones that XML forbids. It must
+//! not hide the other keys, so text that cannot be decoded is taken as it stands.
 
 use quick_xml::Reader;
 use quick_xml::escape::unescape;

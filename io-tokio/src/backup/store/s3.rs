@@ -27,12 +27,12 @@ use crate::backup::http::{CONNECTIONS_MAX, Connector, Variables};
 use crate::backup::location::S3;
 use crate::mutex::Mutex;
 
-/// A failure that may be lasting is tried again so often, and for so long.
+/// A failure that may be permanent is retried at most this often, and for at most `RETRYING_MAX`.
 const RETRIES_MAX: u32 = 2;
 const RETRYING_MAX: Duration = Duration::from_secs(10);
 /// The time for which a tool waits for one request to a bucket that it knows to be there.
 const WAITING_MAX: Duration = Duration::from_secs(300);
-/// The pause before a retry doubles from the first to the second.
+/// The pause before a retry doubles from `PAUSE_MIN` up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Interval of the lines that say that a tool waits.
@@ -44,7 +44,8 @@ const QUOTED_MAX: usize = 300;
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const PATH: &AsciiSet = &QUERY.remove(b'/');
 
-/// The library panics at each value that does not fit into a request.
+/// The error after a panic of the library, which panics on any value that does not fit into a
+/// request.
 const PANICKED: &str = "a request could not be made; check the AWS_ variables, the files that they \
     name, and the service that gives out credentials";
 const OTHER_REGION: &str = "the bucket is in another region; add ?region= to the URL";
@@ -79,7 +80,8 @@ pub(super) struct Client {
     /// Whether a request has succeeded, so that address and credentials are right.
     has_answered: AtomicBool,
     noticed_at: Mutex<Option<Instant>>,
-    /// Keeps the connections. It has no thread: one of those that wait for an answer runs it.
+    /// Owns the connections. It has no thread of its own: a thread that waits for an answer runs
+    /// it.
     runtime: Option<Runtime>,
 }
 
@@ -134,7 +136,7 @@ impl Client {
     ) -> Result<(), String> {
         let folder = folder.map(|it| format!("{it}/")).unwrap_or_default();
         self.each_key(&folder, "", &mut |path, bytes, stored_ms| {
-            // Consoles create such keys to show an empty folder.
+            // Web consoles of S3 create keys that end in a slash to show an empty folder.
             if !path.is_empty() && !path.ends_with('/') {
                 visit(path, bytes, stored_ms);
             }
@@ -195,7 +197,8 @@ impl Client {
         answer.map(drop).ok_or_else(|| "the server has no such bucket; correct the URL".into())
     }
 
-    /// Not every server can delete many objects by one request.
+    /// Deletes the objects one by one, because not every server supports deleting many in one
+    /// request.
     pub(super) fn delete(&self, paths: Vec<String>) -> Result<(), String> {
         let delete = |path: String| self.send(Request::delete(self.url_of(&path)), Bytes::new());
         let answers = stream::iter(paths).map(delete).buffer_unordered(CONNECTIONS_MAX);
@@ -241,7 +244,8 @@ impl Client {
             } else if !may_pass || retries >= RETRIES_MAX || start.elapsed() > RETRYING_MAX {
                 return Err(why);
             }
-            // Readers that were throttled together shall not come back together.
+            // The pause is randomized, so that readers that were throttled together do not retry
+            // together.
             tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
             retries = retries + 1;
             pause = PAUSE_MAX.min(pause * 2);
@@ -280,7 +284,8 @@ impl Client {
 
 impl Drop for Client {
     fn drop(&mut self) {
-        // Otherwise it would wait for lookups of names, and panic in an asynchronous task.
+        // Dropping the runtime normally would wait for DNS lookups, and panic in an asynchronous
+        // task.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
@@ -290,7 +295,7 @@ impl Drop for Client {
 impl Failure {
     fn of(method: &Method, answer: &Response<Bytes>, code: &str) -> Self {
         let status = answer.status();
-        // A proxy sends such a page if it cannot reach the address.
+        // An HTML page comes from a proxy that cannot reach the address, and is not throttling.
         let content = answer.headers().get(CONTENT_TYPE);
         let is_page = content.is_some_and(|it| it.as_bytes().starts_with(b"text/html"));
         let kind = match (status.as_u16(), code) {

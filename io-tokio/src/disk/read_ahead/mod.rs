@@ -35,7 +35,7 @@ const BATCHES_MAX: usize = 8;
 const BATCH_ROWS: usize = 1_024;
 const BATCH_BYTES: usize = 1 << 18;
 /// Minimum range of leading numbers in a piece: about as many rows of 1 KiB as fit into a reader's
-/// batches.
+/// batches. A key's *leading number* is its first eight bytes, read as a big-endian integer.
 const SPAN_MIN: u64 = 2_048;
 /// Maximum number of pieces: finding the first row of each takes some microseconds.
 const PIECES_MAX: u64 = 8_192;
@@ -142,13 +142,13 @@ impl<'a> Range<'a> {
 
     /// Returns the leading numbers of the first and the last key; `None` if the range is empty.
     fn ends(&self) -> Result<Option<(u64, u64)>, StorageFault> {
-        let Some(first) = self.begins_at(self.from)? else { return Ok(None) };
+        let Some(first) = self.first_number_from(self.from)? else { return Ok(None) };
         // Binary search: the last number is at least `low`, and less than `high`.
         let mut low = first;
         let mut high = u64::MAX;
         while high - low > 1 {
             let middle = low + (high - low) / 2;
-            match self.begins_at(&middle.to_be_bytes())? {
+            match self.first_number_from(&middle.to_be_bytes())? {
                 Some(found) => low = found.max(middle),
                 None => high = middle,
             }
@@ -157,7 +157,7 @@ impl<'a> Range<'a> {
     }
 
     /// Returns the leading number of the first key at or after `from`.
-    fn begins_at(&self, from: &[u8]) -> Result<Option<u64>, StorageFault> {
+    fn first_number_from(&self, from: &[u8]) -> Result<Option<u64>, StorageFault> {
         if !self.until.is_empty() && from >= self.until {
             return Ok(None);
         }
@@ -203,15 +203,15 @@ struct Pieces<'a> {
 impl Pieces<'_> {
     /// Returns the first key of a piece, and the key that ends it.
     fn bounds(&self, piece: u64) -> (Bytes, Bytes) {
-        let cut = |piece: u64| {
+        let boundary = |piece: u64| {
             let at = (self.first + piece * self.span).to_be_bytes();
-            // If the last key is shorter than a number, this boundary can lie behind the range.
+            // If the last key is shorter than eight bytes, this boundary can lie beyond the range.
             let is_beyond = !self.until.is_empty() && at[..] > *self.until;
             Bytes::copy_from_slice(if is_beyond { self.until } else { &at })
         };
-        let from = if piece == 0 { Bytes::copy_from_slice(self.from) } else { cut(piece) };
+        let from = if piece == 0 { Bytes::copy_from_slice(self.from) } else { boundary(piece) };
         let is_last = piece + 1 == self.count;
-        let until = if is_last { Bytes::copy_from_slice(self.until) } else { cut(piece + 1) };
+        let until = if is_last { Bytes::copy_from_slice(self.until) } else { boundary(piece + 1) };
         (from, until)
     }
 }

@@ -1,7 +1,7 @@
 //! Compresses the chunks of a snapshot on their way to another member.
 //!
-//! Here and not in gRPC, which would do it on the thread that also sends heartbeats, and also where
-//! it does not pay.
+//! gRPC's own compression is not used: it would run on the thread that also sends heartbeats, and
+//! also for data that does not compress.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -11,7 +11,7 @@ use quorate_proto::peer::{SnapshotChunk, SnapshotRow, SnapshotRows};
 use super::CHUNK_BYTES_MAX;
 use crate::disk::compression::{Compression, decompress};
 
-/// Stands for a table in a chunk whose only row has another chunk, compressed, as its value.
+/// A special table number. It marks a chunk whose only row holds another chunk, compressed.
 const COMPRESSED: u32 = u32::MAX;
 /// Larger chunks stay as they are, so that a small one cannot make its receiver allocate more.
 const BYTES_MAX: usize = 4 * CHUNK_BYTES_MAX;

@@ -1,4 +1,5 @@
-//! Snapshots of etcd's members: a bbolt file, from which a database like any other is made.
+//! Receives a snapshot from an etcd member. It arrives as a bbolt file, which is converted into a
+//! store like that of any other snapshot.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -24,7 +25,8 @@ const FOLDER: &str = "etcd.incoming";
 const LOCK_MAX: Duration = Duration::from_secs(1);
 
 impl Incoming {
-    /// Receives the database that belongs to `announce`; blocking. A broken piece ends it.
+    /// Receives the database that belongs to `announce`; blocking. An error among the pieces aborts
+    /// the transfer.
     pub(super) fn receive_file(
         &self,
         announce: raftpb::Message,

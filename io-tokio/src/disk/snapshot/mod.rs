@@ -5,8 +5,8 @@
 //! ```
 //!
 //! The sender reads a pinned snapshot table by table, in key order, at most [`CHUNK_BYTES_MAX`] at
-//! a time. The receiver writes the rows into a new database, which becomes the store's next
-//! generation once the replica has accepted the announcement.
+//! a time. The receiver writes the rows into a new database. That database replaces the store, as
+//! its next *generation*, once Raft has accepted the *announcement*, the `MsgSnap` message.
 //!
 //! Invariants:
 //! - A received snapshot is valid only if it is complete: tables and keys are in strict order, the

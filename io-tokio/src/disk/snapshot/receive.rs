@@ -1,4 +1,6 @@
-//! The receiving side: writes the rows into a new database, ready to be installed.
+//! The receiving side of a snapshot transfer: writes the rows into a new database, ready to be
+//! installed. The *announcement* is Raft's `MsgSnap` message, which is delivered only afterwards. A
+//! *generation* is one complete store in a folder of its own; fjall is its storage engine.
 
 use std::io;
 use std::iter::Peekable;
@@ -104,7 +106,7 @@ impl Incoming {
             Ok(guard) => guard,
             Err(TryLockError::Poisoned(guard)) => guard.into_inner(),
         };
-        // Neither protocol tells a snapshot's size.
+        // The expected size is 0 because neither Quorate's nor etcd's protocol announces it.
         let claim = SpaceClaim::begin(Work::IncomingSnapshot, &self.folder, 0);
         Ok((only_one, claim.map_err(|_| SnapshotError::Full)?))
     }
@@ -173,7 +175,7 @@ impl Incoming {
     }
 }
 
-/// Logs why a snapshot that has begun does not fit.
+/// Logs that a transfer was abandoned for lack of disk space, and returns the error for it.
 pub(super) fn give_up(refusal: NoSpace) -> SnapshotError {
     tracing::warn!(error = %refusal, "gave up receiving a snapshot, and removed its files");
     SnapshotError::Full

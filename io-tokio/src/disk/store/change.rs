@@ -1,4 +1,5 @@
-//! An atomic change of a generation: rows of fjall, and the list of segments.
+//! An atomic change of a *generation*, which is one complete store. It covers the rows in fjall,
+//! the storage engine, and the list of *segments*, the files that hold the key-value records.
 
 use std::collections::BTreeSet;
 use std::sync::MutexGuard;
@@ -13,7 +14,8 @@ use super::generation::CHECKSUM_COPY;
 use super::segments::{AppendedBlocks, Segments};
 use super::{Generation, StoredSize, store_fault};
 
-/// Nothing is visible before [`commit`](Self::commit). Other changes and new snapshots wait.
+/// A change in progress. Nothing is visible before [`commit`](Self::commit), and other changes and
+/// new snapshots wait until then.
 pub(in crate::disk) struct Change<'a> {
     generation: &'a Generation,
     published: MutexGuard<'a, Segments>,
@@ -67,13 +69,14 @@ impl<'a> Change<'a> {
         self.note(key, Some(value));
     }
 
-    /// Repeats the checksum of rows that were written by other means.
+    /// Copies the checksum from the table `meta` into the store's notes, for rows that were not
+    /// written through `write`.
     pub(in crate::disk) fn note_checksum(&mut self) -> Result<(), StorageFault> {
         self.note(CHECKSUM_COPY, self.generation.checksum()?);
         Ok(())
     }
 
-    /// Lists new blocks.
+    /// Adds new blocks to the list of segments.
     pub(in crate::disk) fn append(&mut self, all: Vec<AppendedBlocks>) {
         for appended in all {
             self.segments.append(appended, &mut self.batch, &self.generation.notes);

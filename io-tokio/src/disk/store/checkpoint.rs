@@ -1,11 +1,15 @@
 //! Checkpoints: write all pending rows to the disk, or none of them.
 //!
+//! A *record* is one revision of one key. Records go to append-only files called *segments*, and
+//! all other rows to fjall, the storage engine. A block of a segment is valid only once a row in
+//! fjall *lists* it. A *generation* is one complete store.
+//!
 //! 1. New records are appended to the newest segment, which is synced.
 //! 2. One batch of fjall lists their blocks, marks removed records, and has all other rows.
 //! 3. The batch is synced.
 //!
-//! After a crash before that, nothing lists the blocks, and the log is applied again. The next
-//! records begin another segment, so that nothing is ever overwritten.
+//! After a crash before step 3 ends, nothing lists the blocks, and the log is applied again. The
+//! next records begin another segment, so that nothing is ever overwritten.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -28,7 +32,7 @@ pub(super) struct Checkpoints {
     writer: SegmentWriter,
     /// The greatest key that was written.
     last: Option<PackedKey>,
-    /// Files that a crash left.
+    /// Segment files that a crash left unlisted.
     unlisted: Vec<Arc<SegmentFile>>,
 }
 
@@ -130,7 +134,8 @@ fn remove_invalid_records(generation: &Generation) -> Result<(), StorageFault> {
     for key in keys {
         change.write(Write { table: Table::Key, key: key.into(), value: None });
     }
-    // Emptied and not removed: it also says that files of records may be newer than the journal.
+    // The note is emptied, not removed: its presence also says that fjall's files of records may be
+    // newer than its journal.
     change.note(LAST_RECORD, Some(Bytes::new()));
     change.commit()?;
     generation.sync()

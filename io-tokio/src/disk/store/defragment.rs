@@ -1,7 +1,8 @@
 //! Defragmentation: gives the space of removed rows back, a segment at a time.
 //!
-//! A *loose* record is stored in fjall instead of a segment. A segment is *listed* once the store's
-//! list of segments has it; a file that is not listed is garbage.
+//! A *record* is one revision of one key, and a *segment* is an append-only file of records. A
+//! *loose* record is stored in fjall, the storage engine, instead. A segment is *listed* once the
+//! store's list of segments has it; a file that is not listed is garbage.
 //!
 //! 1. Loose records move to segments, if there is space for a copy of all: fjall frees theirs only
 //!    in step 3. No copy is listed before the last is written, so a move that is given up leaves
@@ -75,8 +76,9 @@ impl Throttle {
         self.bytes = 0;
     }
 
-    /// Removes a file on this thread. If readers keep it for long, the last of them removes it, and
-    /// this run does not wait again: garbage must not pile up behind a slow client.
+    /// Removes a file on this thread, once readers have released it. If they keep it too long, the
+    /// last reader removes it, and this run stops waiting for readers: a slow client must not hold
+    /// up the freeing of space.
     fn remove(&mut self, file: Arc<SegmentFile>) {
         file.set_kept(false);
         let deadline = Instant::now() + READERS_TIMEOUT;
@@ -109,11 +111,11 @@ impl Defragmentation {
         for first_keys in self.plan(is_complete) {
             self.rewrite(&first_keys, throttle)?;
         }
-        let is_due = |table: &&Keyspace| match *table == records {
+        let needs_merge = |table: &&Keyspace| match *table == records {
             true => moved.is_ok() && (has_loose || !is_incremental),
             false => !is_incremental,
         };
-        self.generation.keyspaces().filter(is_due).try_for_each(|table| self.merge(table))?;
+        self.generation.keyspaces().filter(needs_merge).try_for_each(|table| self.merge(table))?;
         match moved {
             // Reported as a success, because a failure would delay the next automatic run.
             Err(fault) if self.work == Work::AutomaticDefragmentation => {
@@ -194,8 +196,9 @@ impl Defragmentation {
         Ok(())
     }
 
-    /// The most space that a copy of the loose records is expected to take. It is compressed at
-    /// least as well as fjall's files, except for blocks of which that saves less than an eighth.
+    /// The most space that a copy of the loose records is expected to take. The copy compresses at
+    /// least as well as fjall's files, except that blocks stay uncompressed if they would shrink by
+    /// less than an eighth. Hence the factor of 8/7.
     fn loose_bytes(&self) -> u64 {
         let generation = &*self.generation;
         let moved: u64 = generation.segments().iter().map(|segment| segment.size().live).sum();
@@ -204,7 +207,8 @@ impl Defragmentation {
         stored.min(self.in_use.saturating_sub(moved))
     }
 
-    /// Copies the loose records up to the next segment. The files go unless they are listed.
+    /// Copies the loose records up to the next segment. The new files are deleted again unless the
+    /// caller lists them.
     fn copy_loose_records(
         &self,
         throttle: &mut Throttle,
@@ -252,7 +256,7 @@ impl Defragmentation {
         let mut change = Change::of(generation);
         let Some(from) = change.segments.loose_from.clone() else { return Ok(false) };
         let removal = |key| Write { table: Table::Key, key, value: None };
-        // The remaining ones were removed while they were copied.
+        // Keys that remain in this set after the loop were removed while they were being copied.
         let mut copied: BTreeSet<PackedKey> = copy.iter().flat_map(AppendedBlocks::keys).collect();
         let last = copied.last().map(|key| key.to_bytes());
         let mut rest_from = None;
@@ -281,7 +285,8 @@ impl Defragmentation {
             return Ok(());
         }
         let is_empty = table.is_empty().map_err(|e| generation.read_fault(&e))?;
-        // Asked before the flush, whose file may make fjall begin the same merge by itself.
+        // The space is claimed before the flush, whose new file may make fjall begin the same merge
+        // by itself.
         let _claim = self.claim(if is_empty { 0 } else { table.disk_space().min(self.in_use) })?;
         let merged = table.rotate_memtable_and_wait().and_then(|()| table.major_compact());
         let merged = merged.map_err(|e| store_fault("cannot defragment", generation.path(), &e));

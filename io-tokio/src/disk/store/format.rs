@@ -1,4 +1,5 @@
-//! The file that says that a store's records go to segments.
+//! The file that says that a store's records go to *segments*, Quorate's own append-only files, and
+//! not to fjall, the storage engine.
 //!
 //! It also keeps older releases out, which would take such a store for a damaged one. Before they
 //! open anything, they remove each folder whose name ends in `.incoming`. They fail at this file,
@@ -18,7 +19,7 @@ pub(in crate::disk) fn uses_segments(folder: &Path) -> bool {
     folder.join(NAME).is_file()
 }
 
-/// Notes durably that it does.
+/// Creates the file durably, so that the store uses segments from now on.
 pub(super) fn begin_segments(folder: &Path) -> Result<(), StorageFault> {
     let path = folder.join(NAME);
     File::create(&path).map_err(|error| fault("cannot create", &path, &error))?;

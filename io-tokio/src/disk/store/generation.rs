@@ -1,5 +1,9 @@
-//! A generation of the store: the segments with its records, and one fjall database with a keyspace
-//! for each table and one for the store's notes about itself.
+//! A *generation* is one complete store in a folder of its own. Installing a snapshot creates the
+//! next one.
+//!
+//! It consists of *segments*, the append-only files with the key-value records, and one database of
+//! fjall, the storage engine. That has a keyspace for each table, and one for the store's *notes*
+//! about itself. A *loose* record is stored in fjall instead of a segment.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -51,7 +55,7 @@ pub(super) const CHECKSUM_COPY: &[u8] = b"checksum";
 pub(in crate::disk) struct Generation {
     tables: Vec<Keyspace>,
     pub(super) notes: Keyspace,
-    /// Locked while the list and the database differ.
+    /// The list of segments. It is locked while it does not match the database.
     segments: Mutex<Segments>,
     pub(super) segment_folder: Arc<SegmentFolder>,
     /// Held by the defragmentation that runs.
@@ -113,7 +117,7 @@ impl Generation {
     pub(in crate::disk) fn open(path: &Path) -> Result<Self, StorageFault> {
         let journal_end = if path.is_dir() { Some(check(path)?) } else { None };
         let mut this = Self::open_checked(path, journal_end)?;
-        this.settle_checksum()?;
+        this.remove_stale_checksum()?;
         this.load_segments()?;
         Ok(this)
     }
@@ -142,7 +146,9 @@ impl Generation {
         let tables = tables.collect::<Result<Vec<_>, _>>()?;
         let notes = keyspace("quorate_tally")?;
         let folder = Folder { path: path.to_path_buf(), is_retired: AtomicBool::new(false) };
-        // With this note, files of records were written before the batch that made them valid.
+        // If this note exists, an older release wrote files of records before the batch that made
+        // them valid. Those files may be newer than the journal, so the table `Key` is not compared
+        // with it.
         let is_noted = notes.contains_key(checkpoint::LAST_RECORD).map_err(failed)?;
         let journaled = Table::ALL.into_iter().filter(|table| !is_noted || *table != Table::Key);
         let journaled = journaled.map(|table| &tables[table as usize]).chain([&notes]);
@@ -168,7 +174,7 @@ impl Generation {
     /// Removes a stale checksum. Releases that do not know the core's checksum write batches
     /// without updating it. If there is no checksum, lost batches can only be detected by their
     /// numbers, which happens here.
-    fn settle_checksum(&self) -> Result<(), StorageFault> {
+    fn remove_stale_checksum(&self) -> Result<(), StorageFault> {
         let table = self.table(Table::Meta);
         let written = |name: &str| {
             let row = table.tree.get_internal_entry(name.as_bytes(), SeqNo::MAX);
@@ -338,7 +344,8 @@ impl Generation {
         }
     }
 
-    /// Likewise, for any fault of a read. The first damage is remembered.
+    /// Like `read_fault`, for a fault that a read has already built. The first damage is
+    /// remembered.
     pub(super) fn note_damage(&self, fault: StorageFault) -> StorageFault {
         if fault.is_of_system() {
             return fault;
@@ -369,7 +376,8 @@ fn journals_lost_batches<'a>(
 fn check(path: &Path) -> Result<JournalEnd, StorageFault> {
     let is_synced = std::fs::remove_file(path.join(SYNCED)).is_ok();
     // The process may have crashed before it synced the names of new files, and fjall removes the
-    // files that they replaced. The note must be gone before anything is written.
+    // files that they replaced. The removal of the file `SYNCED` must also be durable before
+    // anything is written.
     sync_tree(path)?;
     tree_check::check_versions(path)?;
     journal_check::check(path, is_synced)

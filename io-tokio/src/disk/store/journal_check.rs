@@ -1,4 +1,4 @@
-//! Verifies fjall's journals before fjall reads them.
+//! Verifies the journals (write-ahead logs) of fjall, the storage engine, before fjall reads them.
 //!
 //! ```text
 //! batch   01 items(4) number(8)  item ..   03 checksum(8) "FJL" 03
@@ -37,7 +37,8 @@ const ITEM: u8 = 2;
 const END: u8 = 3;
 const CLEAR: u8 = 4;
 const MAGIC: &[u8] = b"FJL\x03";
-/// Largest number of a batch that leaves enough for all writes to come.
+/// The largest plausible sequence number of a batch. It leaves enough numbers for all future
+/// writes.
 const NUMBER_MAX: u64 = 1 << 62;
 /// Bytes read or rewritten at once; more if a row is longer.
 const PIECE_BYTES: usize = 1 << 20;
@@ -49,7 +50,7 @@ pub(super) struct JournalEnd {
     pub(super) place: String,
     /// The number of the last batch, if there is any.
     pub(super) last: Option<u64>,
-    /// Whether an incomplete batch was removed behind it.
+    /// Whether an incomplete batch after the last one was removed.
     pub(super) is_torn: bool,
 }
 
@@ -265,7 +266,7 @@ impl<'a> Journal<'a> {
         if number(&end[1..9]) != checksum.digest() {
             return Ok(Err("the checksum of a batch does not match"));
         }
-        // The checksum does not cover the number.
+        // The checksum does not cover the batch's sequence number, so that is checked separately.
         if self.last.is_some_and(|last| last >= batch) {
             return Ok(Err("the numbers of batches do not ascend"));
         }

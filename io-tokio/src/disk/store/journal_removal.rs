@@ -1,4 +1,4 @@
-//! Makes fjall remove its full journals.
+//! Makes fjall, the storage engine, remove its full journals (write-ahead logs).
 //!
 //! fjall removes a journal when each table has a file that is as new as the table's last write in
 //! that journal. If this write was a removal, a merge drops it together with the row. A table that
@@ -11,7 +11,8 @@ use quorate_core::error::StorageFault;
 
 use super::{Generation, store_fault};
 
-/// The row that is written again as it is, to give a table a new file. Hardly any table has it.
+/// The key whose row is rewritten unchanged, or removed if absent, to make fjall flush a new file
+/// for a table. Hardly any table has this key.
 const KEY: &[u8] = &[0];
 
 /// The progress of removing a generation's full journals.

@@ -1,7 +1,8 @@
-//! Keeps the last generation that a repair replaced although it was sound.
+//! Keeps the last *generation* (one complete store) that a repair replaced although its files were
+//! undamaged: its data only differed from the majority's.
 //!
-//! Readers may still use its folder, so it is moved only when it would be removed. Until then an
-//! empty file beside it says so, also to the next start.
+//! Readers may still use its folder, so it is moved only when it would otherwise be removed. Until
+//! then an empty marker file beside it records the decision, also for the next start.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,6 +1,8 @@
-//! Makes fjall's merges ask the disk budget, through a filter that fjall calls for each row.
+//! Makes the merges (LSM compactions) of fjall, the storage engine, ask the disk budget for space,
+//! through a filter that fjall calls for each row.
 //!
-//! A merge that is refused waits for space, because fjall takes no write after its failure.
+//! A merge that is refused waits for space instead of failing, because fjall accepts no more writes
+//! after a failed merge.
 
 use std::io;
 use std::path::PathBuf;

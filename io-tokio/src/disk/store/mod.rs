@@ -1,4 +1,5 @@
-//! The store: the replicated state on disk. Records are in segments, all other rows in fjall.
+//! The store: the replicated state on disk. Records are in append-only files called *segments*. All
+//! other rows are in fjall, an LSM-tree storage engine. A *generation* is one complete store.
 //!
 //! ```text
 //! member/store/0000000000000001/    a generation: a database of fjall, and `records/`
@@ -165,7 +166,8 @@ impl Store {
         let damaged = folder.join(name(number));
         let draft = folder.join("renewed.incoming");
         let generation = Generation::open(&draft)?;
-        // A store that the log fills begins without rows.
+        // Only a store that waits for a snapshot is a placeholder. A store that is refilled from
+        // the log begins without rows.
         if !writes.is_empty() {
             placeholder::create_marker(&draft)?;
         }
@@ -241,7 +243,8 @@ impl Store {
         outcome
     }
 
-    /// Begins to use segments, once no older release can take over anyway.
+    /// Switches to segments once older releases, which cannot read them, can no longer use this
+    /// store anyway.
     fn settle_format(&mut self) -> Result<(), StorageFault> {
         if !self.uses_segments
             && (self.generation.segments().last().is_some()

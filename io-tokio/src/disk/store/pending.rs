@@ -1,5 +1,8 @@
 //! The rows that were written since the last checkpoint, in memory.
 //!
+//! A *record* is one revision of one key, and a *checkpoint* is an atomic write of all these rows
+//! to the disk.
+//!
 //! Nearly all rows are new records, whose keys ascend. So they are appended to a list that all
 //! snapshots share. The few rows of the table `meta` have a list too, and only the other rows are
 //! entered into maps. A checkpoint writes all rows to the disk, and a new `PendingRows` takes the
@@ -26,9 +29,10 @@ pub(super) struct PendingRows {
     records: Arc<boxcar::Vec<(Bytes, Bytes)>>,
     /// How many of those this snapshot sees.
     record_count: usize,
-    /// Sorted by key. Every batch rewrites some, and one copy costs less than new paths in a map.
+    /// Rows of the table `meta`, sorted by key. Every batch rewrites some of them, and copying this
+    /// short list costs less than copying paths in a persistent map.
     meta: Arc<Vec<(Bytes, Bytes)>>,
-    /// For each table. `None` marks a removed row.
+    /// All other rows, in one map per table. `None` marks a removed row.
     others: [RedBlackTreeMapSync<Bytes, Option<Bytes>>; Table::ALL.len()],
     bytes: u64,
 }

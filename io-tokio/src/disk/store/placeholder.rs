@@ -1,7 +1,8 @@
-//! A placeholder is a generation without data, which waits for the leader's snapshot.
+//! A *placeholder* is a generation (one complete store) without data, which stands in for a damaged
+//! one until the leader's snapshot arrives.
 //!
-//! Until that arrives, the damaged generation may be the cluster's last copy: a read error can hit
-//! all members, and pass. So it is kept, and each start tries it again.
+//! Until then, the damaged generation may be the cluster's last copy: a read error can hit all
+//! members, and be transient. So it is kept, and each start tries it again.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -24,11 +25,13 @@ pub(super) fn is_marked(generation: &Path) -> Result<bool, StorageFault> {
     generation.join(MARKER).try_exists().map_err(|error| fault("cannot read", generation, &error))
 }
 
-/// Keeps a damaged generation instead of the last one, unless it has no data. Returns the place.
+/// Moves a damaged generation aside, replacing the one that was kept before. A placeholder has no
+/// data, and is discarded instead. Returns the path of the kept generation.
 pub(super) fn set_aside(generation: &Path, folder: &Path) -> Result<PathBuf, StorageFault> {
     let aside = folder.join(DAMAGED);
     if is_marked(generation)? {
-        // The new name makes it garbage in one step: half removed, it might lack its marker.
+        // The rename marks it as garbage atomically. If it were deleted in place, a crash could
+        // leave it half removed and without its marker.
         rename(generation, &generation.with_extension("incoming"), folder)?;
         return Ok(aside);
     }

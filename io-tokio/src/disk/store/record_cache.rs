@@ -1,5 +1,6 @@
 //! Caches of records that were read, of their decompressed blocks, and of values computed from
-//! several records. Records never change, so cached ones are always valid.
+//! several records. A *record* is one revision of one key. Records never change, so cached ones are
+//! always valid. A *list* is a range read over many keys, which prefetches records.
 //!
 //! Deliberately absent: records that were written lately. Most are never read again, and the core
 //! has the latest ones in memory.
@@ -30,7 +31,7 @@ type Key = [u8; KEY_BYTES];
 pub(super) struct RecordCache {
     records: WeightedCache<Key>,
     together: WeightedCache<RecordsKey>,
-    /// By the numbers of their files, and their own.
+    /// Decompressed blocks, by file number and block number.
     blocks: WeightedCache<(u64, usize)>,
 }
 
@@ -75,7 +76,7 @@ impl RecordCache {
 
     pub(super) fn fit(&self, budget: MemoryBudget) {
         let before = self.records.capacity();
-        // A change visits the whole cache.
+        // Changing a capacity visits the whole cache, so changes of up to an eighth are skipped.
         if budget.records.abs_diff(before) > before / 8 {
             self.records.set_capacity(budget.records);
             self.together.set_capacity(budget.ranges);
@@ -139,7 +140,7 @@ impl RecordCache {
         }
     }
 
-    /// How many records of that size a list may be ahead: half of the cache.
+    /// How many records of that size a list may prefetch: as many as fill half of the cache.
     pub(super) fn prefetched_max(&self, record_bytes: usize) -> u64 {
         self.records.capacity() / 2 / (record_bytes + OVERHEAD_BYTES) as u64
     }

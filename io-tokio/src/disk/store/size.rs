@@ -5,10 +5,11 @@
 //! removed row is read before its removal, because errors of estimates would add up. The other
 //! tables are small, and are measured at each start.
 //!
-//! *Allocated* adds the garbage: removed records in segments, and what fjall's tables take besides
-//! their live rows. Neither counts compression, so members agree on the first, and the difference
-//! is what a defragmentation frees. An empty store has a few hundred bytes of either. Key metadata
-//! repeats the records, and counts in neither.
+//! *Allocated* adds the garbage: removed records that are still in their files (segments), and what
+//! the tables of fjall, the storage engine, take besides their live rows. Neither size counts
+//! compression, so members agree on the size in use, and the difference is what a defragmentation
+//! frees. An empty store has a few hundred bytes of either. The table of key metadata repeats parts
+//! of the records, and counts in neither.
 
 use std::collections::BTreeMap;
 

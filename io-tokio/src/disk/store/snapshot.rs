@@ -1,4 +1,8 @@
-//! An immutable snapshot of the store: a generation, and the rows written since the checkpoint.
+//! An immutable snapshot of the store: its data on disk (a *generation*), and the rows written
+//! since the last checkpoint, which are in memory.
+//!
+//! Key-value *records* are in append-only files called *segments*. All other rows, and *loose*
+//! records that are in no segment, are in fjall, the storage engine.
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -65,7 +69,8 @@ impl StoreSnapshot {
         let in_segments = |visit: RowVisitor<'_>| {
             self.segments.scan(from, until, visit).map_err(|it| self.generation.note_damage(it))
         };
-        // Before that key, fjall has only the tombstones of moved records, which take long to skip.
+        // Before `loose_from`, fjall has only the tombstones of moved records, which take long to
+        // skip.
         let loose_from = self.segments.loose_from.as_deref().map(|first| first.max(from));
         let Some(loose_from) = loose_from.filter(|first| until.is_empty() || *first < until) else {
             return in_segments(visit);
@@ -176,7 +181,7 @@ fn lower_bound(from: &[u8]) -> Bound<&[u8]> {
     }
 }
 
-/// Returns the upper bound for keys before `until`, cut likewise.
+/// Returns the upper bound for keys before `until`, truncated as in `lower_bound`.
 fn upper_bound(until: &[u8]) -> Bound<&[u8]> {
     match until.get(..KEY_BYTES_MAX) {
         Some(start) if until.len() > KEY_BYTES_MAX => Bound::Included(start),

@@ -1,4 +1,4 @@
-//! Verifies the files of fjall's trees by their checksums.
+//! Verifies the LSM-tree files of fjall, the storage engine, by their checksums.
 //!
 //! ```text
 //! keyspaces/<n>/current     version(8) checksum(16) 00, little endian
@@ -72,7 +72,7 @@ fn version_of(tree: &Path) -> io::Result<Result<PathBuf, DamagedFile>> {
     let bytes = match std::fs::read(&current) {
         Ok(bytes) => bytes,
         // A crash happened after the tree was created, but before its first version was written.
-        Err(error) if is_unborn(tree, &error) => return Ok(Ok(tree.join("v0"))),
+        Err(error) if has_no_version_yet(tree, &error) => return Ok(Ok(tree.join("v0"))),
         Err(error) if is_system_error(&error) => return Err(error),
         Err(error) => return damage(&current, &error.to_string()),
     };
@@ -89,7 +89,7 @@ fn version_of(tree: &Path) -> io::Result<Result<PathBuf, DamagedFile>> {
     }
 }
 
-fn is_unborn(tree: &Path, error: &io::Error) -> bool {
+fn has_no_version_yet(tree: &Path, error: &io::Error) -> bool {
     let has_tables =
         || std::fs::read_dir(tree.join("tables")).is_ok_and(|mut it| it.next().is_some());
     error.kind() == io::ErrorKind::NotFound && !has_tables()

@@ -1,4 +1,4 @@
-//! The format of records in a segment. Each record is in a frame.
+//! The format of records in a WAL segment file, as in etcd. Each record is in a frame.
 //!
 //! ```text
 //! | length: 8 bytes, little endian          | record                          | padding |
@@ -105,7 +105,7 @@ pub(super) fn encode(out: &mut Vec<u8>, kind: RecordKind, crc: u32, data: &[u8])
     out.resize(out.len() + padding, 0);
 }
 
-/// Appends the part of a frame before its data. Returns the size of the padding behind the data.
+/// Appends the part of a frame before its data. Returns the size of the padding after the data.
 pub(super) fn encode_start(
     out: &mut Vec<u8>,
     kind: RecordKind,
@@ -193,8 +193,9 @@ pub(super) fn agrees(start: &[u8], lengths: Lengths) -> bool {
         || Prefix::parse(start).is_some_and(|prefix| prefix.record_bytes() == lengths.record)
 }
 
-/// Whether `data` consists of fields that `kind` has. An entry without data must be a normal one,
-/// which distinguishes it from a hard state.
+/// Whether `data` consists of protobuf fields that `kind` has. An entry's first field is its type,
+/// from 0 (normal) to 2. An entry without data must be a normal one, which distinguishes it from a
+/// hard state.
 fn has_shape(kind: RecordKind, mut data: &[u8]) -> bool {
     let mut first = 0;
     let mut has_data = false;

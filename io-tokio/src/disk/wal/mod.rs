@@ -17,7 +17,7 @@
 //! Invariants:
 //! - Opening returns everything that was reported as persisted, or fails. It only cuts what a crash
 //!   can have interrupted: in the last segment, a frame with whole sectors of zeros, at most one
-//!   step from the last byte written, behind the synced part (`synced.rs`). Any other damage is an
+//!   step from the last byte written, after the synced part (`synced.rs`). Any other damage is an
 //!   error with the file, the offset and what to do. A copy of an open log may end earlier, where
 //!   the log ended when it was copied.
 //! - Lengths read from a file are checked against its size before they are used.
@@ -58,7 +58,8 @@ use super::{fault, unreadable};
 /// Size of a segment, the same as in etcd.
 pub const SEGMENT_BYTES: u64 = 64_000_000;
 
-/// Above it, the zeros are more than the three blocks of metadata that they save.
+/// Zeros are written ahead only while writes are at most this large on average. For larger writes,
+/// the zeros cost more than the three blocks of file metadata that they save.
 const ZEROS_FOR_BYTES_MAX: u64 = 12 << 10;
 
 /// The settings of a log.

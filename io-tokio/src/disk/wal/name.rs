@@ -10,7 +10,7 @@ use quorate_core::ids::LogIndex;
 use super::synced::SyncedPosition;
 use crate::disk::{fault, remove_if_present};
 
-/// Follows the name of a segment until it is complete.
+/// The suffix of a segment's name until the segment is complete.
 pub(super) const DRAFT_SUFFIX: &str = ".tmp";
 
 /// A segment's name.

@@ -1,4 +1,4 @@
-//! Opens a log: reads all segments in order, and prepares the last one for writing.
+//! Opens the Raft log: reads all segment files in order, and prepares the last one for writing.
 
 use std::path::{Path, PathBuf};
 
@@ -43,10 +43,10 @@ impl LogRead for FoundLog {
     }
 }
 
-/// Opens the log in `folder` behind a store that durably holds everything up to `stored`.
+/// Opens the log in `folder`, for a store that durably holds everything up to `stored`.
 ///
 /// Removes incomplete records that a crash left at the end. If the log does not reach `stored`, it
-/// starts over behind it.
+/// is discarded and restarts after that position.
 pub fn open(
     folder: &Path,
     stored: &SnapshotMetadata,
@@ -109,7 +109,8 @@ impl ScannedLog {
     }
 }
 
-/// Fails if the last segment ends before the note of the last sync, unless it was copied earlier.
+/// Fails if the last segment ends before the position that was noted at the last sync. That is
+/// allowed only in a copy of a running member's log.
 fn check_end(folder: &Path, last: SegmentName, end: &SegmentEnd) -> Result<(), StorageFault> {
     let synced = SyncedPosition::read(folder).filter(|synced| synced.sequence == last.sequence);
     let Some(SyncedPosition { offset, .. }) = synced.filter(|synced| synced.offset > end.offset)

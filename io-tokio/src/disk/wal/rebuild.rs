@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! records   E1 E2 E3 M2 E4 E3' E4' M9 E10        E entry, M marker
-//! entries   1 2 3 | 4 -> 1 2 3' 4' -> (starts over behind 9) -> 10
+//! entries   1 2 3 | 4 -> 1 2 3' 4' -> (starts over after 9) -> 10
 //! ```
 //!
 //! An entry replaces the one at its index and all after it. A marker is the metadata of a snapshot.
@@ -24,8 +24,8 @@ pub(super) struct LogBuilder {
     snapshot: Option<SnapshotMetadata>,
     /// The entry before the first one in `entries`; unknown until a record tells it.
     base: Option<LogIndex>,
-    /// Whether an entry was read. Before that, a marker may be far behind the next entry: the
-    /// entries between them were in segments that are removed.
+    /// Whether an entry was read. Until then, the next entry may be far ahead of the last marker:
+    /// the entries between them were in segments that have been removed.
     has_read_entry: bool,
     entries: VecDeque<Entry>,
     pub(super) hard_state: HardState,
@@ -34,7 +34,7 @@ pub(super) struct LogBuilder {
 /// The log after all records were read.
 pub(super) struct RebuiltLog {
     pub(super) contents: LogContents,
-    /// Whether the log does not match the store, and must start over behind it.
+    /// Whether the log does not match the store, and must start over after the store's position.
     pub(super) starts_over: bool,
 }
 

@@ -157,7 +157,7 @@ impl Scan {
     }
 
     /// A crash can only have interrupted unsynced writes, which are never more than one step. If
-    /// data follows further behind, a synced record is damaged.
+    /// there is data beyond that distance, a synced record is damaged.
     fn torn_if_within_step(
         &self,
         last: u64,

@@ -5,15 +5,15 @@
 //! wal/in-use    inode(8) birth time(8) checksum(4)     of `synced`; removed when the log is closed
 //! ```
 //!
-//! After a crash any sector of the last step may be missing, and the scan cannot distinguish that
-//! from a sector that was lost later. So the log's end is noted here after each successful sync:
-//! everything before it was on the disk, and if it is incomplete now, it is damaged. The note
-//! itself is never synced. After a killed process the newest note is found; after a power cut an
-//! older one, which is still correct, or none.
+//! After a crash, any sector written since the last sync may be missing, and reading the log cannot
+//! distinguish that from a sector that was lost later. So the log's end is noted here after each
+//! successful sync: everything before it was on the disk, and if it is incomplete now, it is
+//! damaged. The note itself is never synced. After a killed process the newest note is found; after
+//! a power cut an older one, which is still correct, or none.
 //!
-//! A copy of an open log may have got its segment earlier than its note. It is recognised by
-//! `in-use`, which names another file than the `synced` beside it. That is never so in the
-//! original, nor in a copy of a closed log.
+//! If an open log is copied, the segment may be copied before the note, which is then ahead of it.
+//! Such a copy is recognised by `in-use`, which identifies a different file than the `synced`
+//! beside it. That never happens in the original, nor in a copy of a closed log.
 
 use std::fs::File;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
@@ -58,8 +58,9 @@ pub(super) fn is_copy(folder: &Path) -> bool {
     load(&folder.join(IN_USE)).is_some_and(|original| file_identity(folder) != Some(original))
 }
 
-/// Tells the file of the note from all copies of it. Numbers of inodes are used again, so the time
-/// of its birth counts too, if the file system knows it. Numbers of devices change at a reboot.
+/// Identifies the note's file, as distinct from all copies of it. Inode numbers are reused, so the
+/// creation time counts too, if the file system records it. The device number is left out because
+/// it can change at a reboot.
 fn file_identity(folder: &Path) -> Option<[u64; 2]> {
     let file = folder.join(NAME).metadata().ok()?;
     let born = file.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());

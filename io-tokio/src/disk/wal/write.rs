@@ -1,4 +1,7 @@
 //! Writes the log: appends records, syncs them, creates new segments and removes old ones.
+//!
+//! A *marker* is a snapshot record, which says that the store has all entries up to its index. A
+//! *step* is what is written between two syncs.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -141,8 +144,8 @@ impl LogWriter {
         self.last
     }
 
-    /// Starts the log over behind a snapshot: begins a new segment with its marker, and removes all
-    /// others.
+    /// Restarts the log after a snapshot: begins a new segment with the snapshot's marker, and
+    /// removes all other segments.
     pub(super) fn start_over(&mut self, snapshot: &SnapshotMetadata) -> Result<(), StorageFault> {
         self.sync()?;
         self.hard_state.commit = self.hard_state.commit.max(snapshot.index);
@@ -376,9 +379,10 @@ fn open_segment(path: &Path) -> Result<File, StorageFault> {
     opened.map_err(|e| fault("cannot open", path, &e))
 }
 
-/// Zeros everything behind the tail, so that remains of a crash cannot mix with new records, and
-/// extends the file to the size of a segment. Writes the last step again: after a failed sync it
-/// may be only in the page cache, marked as clean, so that no later sync would write it.
+/// Zeros everything after the last valid record, so that remains of a crash cannot mix with new
+/// records, and extends the file to the size of a segment. Writes the last step again: after a
+/// failed sync it may be only in the page cache, marked as clean, so that no later sync would write
+/// it. Returns the file's size, and whether its blocks are reserved.
 fn clean_tail(
     file: &File,
     path: &Path,

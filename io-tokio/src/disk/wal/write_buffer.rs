@@ -1,4 +1,5 @@
-//! Frames that wait to be written. Large data is not copied: it is written from where it is.
+//! Frames of the Raft log that wait to be written. Large data is not copied: it is written from its
+//! original buffer, in one vectored write.
 //!
 //! ```text
 //!   copied:  frame frame head|        |padding frame head|        |padding
@@ -14,7 +15,8 @@ use rustix::io::Errno;
 use super::STEP_BYTES_MAX;
 use super::frame::{self, RecordKind};
 
-/// Data of at least this size is shared. To copy less costs less than one more part in a write.
+/// Data of at least this size is shared. Copying smaller data costs less than one more part in the
+/// write.
 const SHARED_BYTES_MIN: usize = 4 << 10;
 /// Maximum number of parts in one write: Linux takes no more.
 const PARTS_MAX: usize = 1024;

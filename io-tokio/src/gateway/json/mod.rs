@@ -1,4 +1,6 @@
 //! Converts messages to JSON and back as protojson does, and splits streams of JSON.
+//!
+//! A *shape* describes the fields of a message type.
 
 mod read;
 mod write;

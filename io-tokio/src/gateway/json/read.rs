@@ -1,4 +1,4 @@
-//! Converts JSON to an encoded message in one pass.
+//! Converts JSON to an encoded message in one pass. A *shape* describes the message's fields.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -158,7 +158,7 @@ fn exact(number: f64) -> Option<i128> {
 }
 
 /// Parses a number in quotes.
-fn quoted(text: &str) -> Option<i128> {
+fn parse_quoted_number(text: &str) -> Option<i128> {
     if text.starts_with('+') {
         return None;
     }
@@ -166,7 +166,7 @@ fn quoted(text: &str) -> Option<i128> {
 }
 
 /// Decodes base64 in either alphabet, ignoring line breaks.
-fn unpacked(text: &str) -> Result<Vec<u8>, base64::DecodeError> {
+fn decode_base64(text: &str) -> Result<Vec<u8>, base64::DecodeError> {
     let is_url_safe = text.contains(['-', '_']);
     let text = match text.contains(['\r', '\n']) {
         true => Cow::Owned(text.replace(['\r', '\n'], "")),
@@ -230,7 +230,7 @@ impl Visitor<'_> for Item<'_> {
         match &self.field.kind {
             FieldKind::Text => self.put_bytes(text.as_bytes()),
             FieldKind::Bytes => {
-                let bytes = unpacked(text).map_err(|_| no_value(&self))?;
+                let bytes = decode_base64(text).map_err(|_| no_value(&self))?;
                 self.put_bytes(&bytes);
             }
             FieldKind::Enum(values) => match values.iter().find(|(_, name)| name == text) {
@@ -239,7 +239,7 @@ impl Visitor<'_> for Item<'_> {
                 None => return Ok(false),
             },
             FieldKind::Int32 | FieldKind::Int64 | FieldKind::Uint32 | FieldKind::Uint64 => {
-                match quoted(text) {
+                match parse_quoted_number(text) {
                     Some(number) => return self.put_number(number),
                     None => return Err(no_value(&self)),
                 }

@@ -7,8 +7,10 @@
 //!                         └──> queue: the first waits for memory that others release
 //! ```
 //!
-//! A client that lists all keys makes this server hold them until it has read them. A thousand such
-//! clients are answered one after the other, as memory allows, while small reads pass them.
+//! This server holds a large response in memory until its client has read it. If a thousand clients
+//! list all keys, they are answered one after the other, as memory allows, while small reads are
+//! served at once. A *piece* is an encoded part of a response, and a *turn* is the right to proceed
+//! that a response gets from a fair queue.
 //!
 //! Invariants
 //! - Few large responses are read at once. Connections take turns, and other tasks run in between.
@@ -52,7 +54,7 @@ const SLICE_BYTES: usize = 64 << 10;
 const STALL_MAX: Duration = Duration::from_secs(3);
 /// Large responses that are read at once; the other processors are for other work.
 const READERS: Bounds = Bounds { at_once: 4, of_one: 3, waiting: RANGES_WAITING_MAX };
-/// Responses without memory wait in a queue, of which one at a time is served.
+/// Responses that found no memory wait in this queue, and are served one at a time.
 const MEMORY_QUEUE: Bounds = Bounds { at_once: 1, of_one: 1, waiting: RANGES_WAITING_MAX };
 /// How often waiting responses check for stalled clients.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -175,8 +177,8 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// Reserves so many bytes more; returns false if there are none. A response that holds the
-    /// whole budget needs no more.
+    /// Reserves `bytes` more. If they are not available, waits for them if `waits_for_memory` is
+    /// set, and otherwise returns false. A response that holds the whole budget needs no more.
     pub(super) async fn grow(&mut self, bytes: usize) -> bool {
         let bytes = bytes.min(self.replies.0.bytes_max - self.permit.num_permits());
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
@@ -292,7 +294,8 @@ impl Pieces {
 
     pub(super) fn push(&mut self, mut part: Vec<u8>) {
         if !part.is_empty() {
-            // Only its length counts against the limit.
+            // Only the part's length counts against the limit, so its spare capacity is bounded
+            // here.
             part.shrink_to(2 * part.len());
             self.bytes += part.len();
             self.pieces.push_back(part.into());
@@ -320,7 +323,7 @@ impl Pieces {
     }
 }
 
-/// Keeps the memory of a large response reserved until it is dropped as well.
+/// Keeps the memory of a large response reserved until this value is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct HeldReservation(Arc<Reservation>);
 

@@ -1,6 +1,7 @@
-//! Rotates the usage figures, and logs the top prefixes and clients when an alarm is raised or the
-//! store nears its quota. Later that evidence is gone: the remedy for a full store removes the
-//! keys, and a restart forgets the clients.
+//! Rotates the usage figures, which are counted in time intervals called *slices*. Also logs the
+//! top prefixes and clients when an alarm is raised or the store nears its quota. Later that
+//! evidence is gone: the remedy for a full store removes the keys, and a restart forgets the
+//! clients.
 
 use std::cmp::Reverse;
 use std::time::Duration;

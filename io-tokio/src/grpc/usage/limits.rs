@@ -1,4 +1,7 @@
-//! Lists and changes the limits.
+//! Lists and changes the limits that an operator sets on clients, and the cluster's quota.
+//!
+//! A *survey* collects the usage figures of all members. The *facts* are this member's newest
+//! published status.
 
 use std::time::Duration;
 
@@ -21,7 +24,7 @@ const CHANGE_MAX: Duration = Duration::from_secs(15);
 /// Longest wait for the first count of a prefix, or for the size of the store.
 const COUNTING_MAX: Duration = Duration::from_secs(1);
 const COUNTING_POLL: Duration = Duration::from_millis(30);
-/// A member's size in use lacks the writes of about this time.
+/// A member's reported size in use lags behind its writes by about this time.
 const SIZE_LAG: Duration = Duration::from_millis(250);
 
 impl UsageService {
@@ -97,7 +100,7 @@ impl UsageService {
     }
 }
 
-/// Refuses what looks like a typing error: it would do nothing.
+/// Refuses a change that would have no effect, and so is probably a typing error.
 fn check_meant(facts: &Facts, change: &Change, is_named: bool) -> Result<(), String> {
     let users = &facts.auth.auth_store;
     match change {

@@ -1,4 +1,5 @@
-//! `quorateusage.QuorateUsage`, which etcd does not have.
+//! `quorateusage.QuorateUsage`, which etcd does not have: usage by prefix and by client, limits,
+//! and the log level. A *survey* collects the usage figures of all members.
 
 mod evidence;
 mod limits;
@@ -27,9 +28,10 @@ use crate::accounts::merge_clients;
 use crate::logging;
 use crate::status::{read_status, status};
 
-/// They fit on one screen.
+/// The default number of clients in a report: as many as fit on one screen.
 const CLIENTS_DEFAULT: usize = 12;
-/// A report waits so long for current data. It is most needed when the cluster is in trouble.
+/// How long a report waits for a linearizable read (ReadIndex) before it uses stale data. The wait
+/// is short because reports are most needed when the cluster is in trouble.
 const BARRIER_MAX: Duration = Duration::from_millis(500);
 
 /// The service of one member; cloning is cheap. Only its gRPC methods check permissions.
@@ -106,7 +108,7 @@ impl QuorateUsage for UsageService {
         let detail = if is_forced { detail + " force" } else { detail };
         let audited = self.context.audit_request(call, &request, |_| detail).await;
         let changing = async {
-            // An outdated view could still show a user as root.
+            // The read is linearizable: stale state could still show a user as root.
             self.context.admit(false, &request, AuthStore::check_root).await?;
             let origin = self.context.origin(request.metadata(), request.extensions()).await;
             self.change_limits(change, !origin.user.is_empty(), is_forced).await.map(Response::new)

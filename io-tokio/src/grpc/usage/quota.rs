@@ -1,4 +1,4 @@
-//! Checks that writes go on after a change of the quota.
+//! Checks that a new quota would not stop all writes.
 //!
 //! A member compares its own bytes in use with its quota before each write. One member that has no
 //! room raises the alarm NOSPACE, which stops the writes of all.
@@ -7,8 +7,8 @@ use quorate_proto::usage::Store;
 
 use crate::units::show_bytes;
 
-/// A quota leaves room for a tenth of the store, within these bounds. The upper one is above the
-/// default of `--max-request-bytes`.
+/// A quota must exceed the store's size by a tenth of that size, clamped to these bounds. The upper
+/// bound is above the default of `--max-request-bytes`.
 const ROOM_BYTES_MIN: u64 = 16_000;
 const ROOM_BYTES_MAX: u64 = 2_000_000;
 
@@ -50,7 +50,8 @@ pub(super) fn check_room(
         }
     }
     match members.iter().find_map(|it| Some((&it.name, it.store.as_ref().err()?))) {
-        // A full store must be curable while a member is down.
+        // Raising the quota is allowed even so, because a full store must be fixable while a member
+        // is down.
         Some((name, reason)) if !is_raised => Err(format!(
             "this quota could stop all writes, because the store and the --quota-backend-bytes of \
              {name} are not known: {reason}. Repeat the command when that has changed; --force \

@@ -1,4 +1,5 @@
-//! Gathers the figures of all members: its own directly, the others from their peer ports.
+//! Gathers the usage figures of all members: this member's directly, the others' from their peer
+//! ports.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use crate::metrics::Metrics;
 
 /// The path on a peer port. Its query is `member=ID&seconds=N`.
 pub(crate) const FIGURES_PATH: &str = "/quorate/usage";
-/// A member that is silent delays a command for so long.
+/// How long to wait for another member's figures.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 /// Members that start within this time count as started together.
@@ -28,12 +29,12 @@ const START_SPREAD_SECONDS: u32 = 20;
 
 #[derive(Default)]
 pub(super) struct Survey {
-    /// This member's come first.
+    /// The figures of each member that answered. This member's come first.
     pub(super) figures: Vec<MemberFigures>,
     pub(super) absent: Vec<Absent>,
     /// The longest time that any figures cover.
     pub(super) seconds: u32,
-    /// Of all members, except those that are known to have no limits.
+    /// The store sizes of all members, except those whose release does not support limits.
     pub(super) stores: Vec<MemberStore>,
 }
 
@@ -112,7 +113,8 @@ fn seconds_of(figures: &MemberFigures) -> u32 {
     figures.clients.as_ref().map_or(0, |clients| clients.seconds)
 }
 
-/// Says that a member's figures begin later than those of the others.
+/// Returns a note for the report if a member restarted recently, so that its figures cover less
+/// than the `wanted` seconds.
 fn restarted(member: &Member, figures: &MemberFigures, wanted: u32) -> Option<Absent> {
     let seconds = seconds_of(figures);
     (seconds < wanted.saturating_sub(START_SPREAD_SECONDS)).then(|| Absent {

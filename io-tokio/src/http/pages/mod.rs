@@ -1,4 +1,7 @@
 //! Routes HTTP requests to pages.
+//!
+//! Most pages are built from a *view*, an immutable snapshot of the applied state, or from its
+//! *facts*, which are all of it but the keys.
 
 use std::sync::Arc;
 
@@ -141,7 +144,8 @@ impl Pages {
             PageKind::Version => page(StatusCode::OK, JSON, versions(&self.core)),
             PageKind::ClusterFlags => page(StatusCode::OK, JSON, self.cluster_flags.to_string()),
             PageKind::Members => {
-                // Read first: the members may be newer than these, but not older.
+                // The facts are read first, so that the list of members is at least as new as the
+                // headers.
                 let facts = self.core.newest_facts();
                 let mut page = members(&self.core);
                 page.headers_mut().insert(HISTORY, encode_history(facts.history));

@@ -23,7 +23,7 @@ use crate::mutex::Mutex;
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 /// More room for important lines.
 const RESERVE_BYTES: usize = 1 << 20;
-/// Most keys that a line lists, and most bytes of them. It counts the others.
+/// The maximum number and total size of the keys in a line. Further keys are only counted.
 const KEYS_MAX: usize = 256;
 const KEYS_BYTES_MAX: usize = 16 << 10;
 

@@ -1,8 +1,9 @@
 //! One destination of a log: a file, a pipe, standard output or standard error.
 //!
 //! Invariants
-//! - A line is written whole or not at all. The half that a full disk has taken is cut off. Where
-//!   that is impossible, as in a pipe, the line is finished before the next one begins.
+//! - A line is written whole or not at all. If a full disk accepted only part of it, that part is
+//!   truncated. Where that is impossible, as in a pipe, the line is finished before the next one
+//!   begins.
 //! - Each line goes to the file that the path leads to at that time, also through links.
 //! - A line is never split between two files. A file that cannot be rotated keeps growing.
 //! - Rotated logs ask the disk budget.
@@ -23,9 +24,9 @@ use super::rotation::{Rotator, file_at, folder_of, keep_access};
 use super::{LogOutput, Rotation};
 use crate::disk::budget::SpaceClaim;
 
-/// Pause after an output that does not block was full.
+/// Pause before writing again to a non-blocking output that was full.
 const FULL_PAUSE: Duration = Duration::from_millis(10);
-/// So many bytes at the end of a file are searched for the beginning of half a line.
+/// This many bytes at the end of a file are searched for the beginning of a partial line.
 const TAIL_BYTES_MAX: u64 = 256 << 10;
 /// Types of file systems whose server may hang: NFS, FUSE, CIFS, SMB2, Ceph and 9P.
 const REMOTE: [u32; 6] = [0x6969, 0x6573_5546, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400, 0x0102_1997];
@@ -40,13 +41,14 @@ pub(super) struct Output {
     /// The file's size after the last line; `None` before the first.
     bytes: Option<u64>,
     rotator: Option<Rotator>,
-    /// Learns of the first of a series of rotations that fail. The ordinary log cannot use itself.
+    /// Called for the first of a series of failed rotations. It is a callback because the ordinary
+    /// log cannot log its own failures.
     pub(super) on_failed_rotation: fn(io::Error),
     has_rotation_failed: bool,
     /// `None` until the budget has allowed a line in this file.
     claim: Option<SpaceClaim>,
     unfinished: Option<PartialLine>,
-    /// Half lines that were found at the end of a file, and cut off.
+    /// The number of partial lines that were found at the end of a file and truncated.
     cut_lines: u64,
     /// The bytes that a simulated disk still takes.
     #[cfg(test)]
@@ -98,7 +100,8 @@ impl Output {
         self.unfinished.is_some()
     }
 
-    /// Takes the number of half lines that a crash or another program had left, and that are gone.
+    /// Returns and resets the number of truncated partial lines, which a crash or another program
+    /// had left.
     pub(super) fn poll_cut_lines(&mut self) -> u64 {
         mem::take(&mut self.cut_lines)
     }
@@ -118,7 +121,7 @@ impl Output {
             result?;
         }
         let (written, result) = self.write_bytes(line);
-        if result.is_err() && (written == 0 || self.take_back(written as u64).is_ok()) {
+        if result.is_err() && (written == 0 || self.truncate_last_write(written as u64).is_ok()) {
             return result;
         }
         self.bytes = self.bytes.map(|bytes| bytes + written as u64);
@@ -169,7 +172,8 @@ impl Output {
         Ok(())
     }
 
-    /// Cuts off half an object of JSON. Other text may not be a log's, and only gets a newline.
+    /// Makes the file end with a whole line. A partial JSON object is truncated. Other text may not
+    /// belong to a log, so it only gets a newline.
     fn end_last_line(&mut self, path: &Path, bytes: u64) -> io::Result<()> {
         let mut tail = vec![0; bytes.min(TAIL_BYTES_MAX) as usize];
         let start = bytes - tail.len() as u64;
@@ -243,7 +247,7 @@ impl Output {
     }
 
     /// Removes the bytes that were written last, unless others follow them.
-    fn take_back(&mut self, bytes: u64) -> io::Result<()> {
+    fn truncate_last_write(&mut self, bytes: u64) -> io::Result<()> {
         let end = self.file.stream_position()?;
         if self.file.metadata()?.len() != end || end < bytes {
             return Err(io::ErrorKind::Unsupported.into());

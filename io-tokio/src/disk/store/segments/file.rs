@@ -1,4 +1,5 @@
-//! The files of segments: blocks, one after the other, and nothing else.
+//! The files of segments. A *segment* holds the key-value records of a range of revisions, in
+//! blocks that follow each other without any header. A *generation* is one complete store.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -115,7 +116,8 @@ impl SegmentFile {
             is_whole.then_some(values).ok_or_else(|| io::Error::other("a block is too short"))
         };
         let values = match read() {
-            // One failure is no reason to replace the store, or to stop a single member.
+            // The read is tried once more: one failure is no reason to replace the store, or to
+            // stop a cluster's only member.
             Err(error) if unreadable::is_bad_block(&error) => {
                 let path = self.path();
                 let error = unreadable::note(&error);

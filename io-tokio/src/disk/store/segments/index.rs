@@ -1,4 +1,5 @@
-//! The index of a segment: which records it has, and in which block.
+//! The index of a segment: which records it has, and in which block. A *segment* is a file with the
+//! records of a range of revisions, and a *record* is one revision (`main`, `sub`) of one key.
 //!
 //! ```text
 //!  block:    stored bytes   checksum   records   record ..            all numbers are varints
@@ -73,7 +74,7 @@ pub(super) struct Index {
     weight: u64,
 }
 
-/// The range of an item in a list that has only the ends.
+/// Returns the range of item `number`, in a list that stores only where each item ends.
 fn span<T>(items: &[T], number: usize, end: impl Fn(&T) -> u32) -> Range<usize> {
     let start = number.checked_sub(1).map_or(0, |before| end(&items[before]));
     start as usize..end(&items[number]) as usize
@@ -88,7 +89,8 @@ impl Index {
         Some(())
     }
 
-    /// Ends a block before the record `records_end`. It is no larger than its values.
+    /// Ends a block before the record `records_end`. `stored_bytes` must not exceed the size of the
+    /// block's values.
     pub(super) fn push_block(&mut self, records_end: usize, stored_bytes: usize, checksum: u32) {
         let end = (self.file_bytes() + stored_bytes as u64) as u32;
         self.blocks.push(Block { records_end: records_end as u32, end, checksum });

@@ -1,4 +1,5 @@
-//! Segments: the files that hold the records, each a range of revisions.
+//! Segments: the files that hold the records, each a range of revisions. A *record* is one revision
+//! of one key. All other rows are in fjall, the storage engine.
 //!
 //! ```text
 //!   records/0000000031.segment   records/0000000012.segment   records/0000000033.segment
@@ -110,7 +111,8 @@ impl Segment {
         }
     }
 
-    /// Caches those of a record's neighbours that its list will ask for soon.
+    /// Caches the other records of this record's block that the current range read will ask for
+    /// soon.
     fn prefetch(
         &self,
         values: &Bytes,
@@ -160,8 +162,8 @@ impl Segment {
         self.read(0..self.index.record_count())
     }
 
-    /// Reads the live ones among these records. Always from the disk: that is how the scrub finds
-    /// damage, and scans would displace what other reads need from the cache.
+    /// Reads the live ones among these records, always from the disk. That lets the periodic check
+    /// of all data (the scrub) find damage, and keeps scans from evicting what other reads need.
     fn read(
         &self,
         records: Range<usize>,
@@ -197,7 +199,7 @@ impl Segments {
         self.weight
     }
 
-    /// The size of the files, over that of the values in them.
+    /// The size of the files divided by the size of the values in them.
     pub(super) fn compression_ratio(&self) -> f64 {
         if self.value_bytes == 0 { 1.0 } else { self.file_bytes as f64 / self.value_bytes as f64 }
     }
@@ -224,7 +226,8 @@ impl Segments {
         self.by_first_key.range::<[u8], _>((Excluded(key), Unbounded)).map(|(_, segment)| segment)
     }
 
-    /// If a new segment may begin with that key: the first key that it must not have, if any.
+    /// Returns `None` if no new segment may begin with `key`. Otherwise returns the first key of
+    /// the next segment, if there is one: the new segment must end before it.
     pub(super) fn gap_from(&self, key: &[u8]) -> Option<Option<Bytes>> {
         let packed = PackedKey::of(key)?;
         let is_free = self.floor(key).is_none_or(|(_, segment)| segment.last_key() < packed);

@@ -1,4 +1,5 @@
-//! The rows that list the segments, and the changes of that list.
+//! The rows in fjall, the storage engine, that list the segments, and the changes of that list. A
+//! *segment* is an append-only file of records. Its blocks are valid only once a row lists them.
 //!
 //! ```text
 //!  "segment/" number (8 bytes)  first block (4 bytes)     blocks that were appended (`index.rs`)
@@ -66,8 +67,8 @@ impl Segments {
         Ok(Some(segments))
     }
 
-    /// Checks that all listed blocks are in files. Returns the files that are not listed: a crash
-    /// came before they were, or before they were removed.
+    /// Checks that all listed blocks are in files. Returns the files that are not listed, because a
+    /// crash came before they were listed or before they were deleted.
     pub(in crate::disk::store) fn check_files(
         &self,
         folder: &Arc<SegmentFolder>,
@@ -85,14 +86,14 @@ impl Segments {
         Ok(lengths.into_keys().map(|number| folder.existing(number)).collect())
     }
 
-    /// Lists blocks, here and in `batch`.
+    /// Adds blocks to this list, and the row for them to `batch`.
     pub(in crate::disk::store) fn append(
         &mut self,
         AppendedBlocks { file, index, first_block }: AppendedBlocks,
         batch: &mut OwnedWriteBatch,
         rows: &Keyspace,
     ) {
-        // Even a batch that fails may reach the disk.
+        // The file is kept from here on, because even a batch that fails may reach the disk.
         file.set_kept(true);
         batch.insert(rows, row_key(&file, &block_suffix(first_block)), index.encode(first_block));
         let mut segment = Segment::new(file, index);

@@ -1,4 +1,5 @@
-//! Appends records to segments, in compressed blocks.
+//! Appends records to segments, in compressed blocks. A *segment* is a file with the key-value
+//! records of a range of revisions. Its blocks are valid only once the store *lists* them.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -14,9 +15,10 @@ use crate::disk::{fault, sync_folder};
 
 /// Maximum size of the values in a block, unless it has only one. A read decompresses all of them.
 pub(super) const BLOCK_BYTES_MAX: usize = 40 << 10;
-/// Likewise for a block that is not compressed, which gains nothing from its size.
+/// Maximum size of the values in an uncompressed block, which gains nothing from being larger.
 const PLAIN_BLOCK_BYTES_MAX: usize = 8 << 10;
-/// Files are synced after so many bytes: the most that a sync of the log waits behind.
+/// A file is synced after this many bytes, which limits how much data a sync of the Raft log can be
+/// queued behind.
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// Durable blocks that the store does not list yet.
