@@ -1,5 +1,5 @@
-//! Lets the core decide what a member without entries becomes, and listens on the peer ports
-//! meanwhile.
+//! Lets the core decide whether a member with an empty Raft log founds a cluster or joins one, and
+//! listens on the peer ports meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::transport::listen::Connections;
 use crate::transport::peers::{SharedLifecycle, take_greetings};
 use crate::transport::{Dialer, IoThreads};
 
-/// Time in which requests that have arrived are still answered.
+/// How long open requests of peers may still finish after the decision.
 const DRAIN_MAX: Duration = Duration::from_millis(100);
 
 /// The means to meet other members before this one runs.
@@ -28,7 +28,8 @@ pub(crate) struct Network<'a> {
     /// The peer ports, which the member serves afterwards.
     pub(crate) ports: &'a [Bound],
     pub(crate) threads: &'a IoThreads,
-    /// Whether the peer URLs and the token were made up for this start.
+    /// Whether the peer URLs and the token were made up for this start. No existing cluster can
+    /// know them, so the member founds its own without looking for one.
     pub(crate) has_new_urls: bool,
 }
 
@@ -56,7 +57,7 @@ impl Network<'_> {
     }
 }
 
-/// Decides what a member without entries becomes.
+/// Decides whether a member with an empty Raft log founds a cluster or joins one.
 ///
 /// # Errors
 /// Why it cannot start, and what to do.
@@ -120,7 +121,8 @@ pub(super) async fn decide(
     }
 }
 
-/// Completes a decision with the programs of the members to join, or words a refusal as etcd does.
+/// Turns the core's decision into a `Bootstrap`; when joining, it also finds out which members run
+/// etcd. Turns a refusal into etcd's error text.
 pub(super) async fn conclude(
     settings: &Settings,
     dialer: &Dialer,

@@ -1,5 +1,5 @@
 //! `--force-new-cluster` and `recover`: writes the entries by which a surviving member becomes the
-//! only one. The core plans them.
+//! only member. The core computes those entries from the stored data.
 
 #[doc(hidden)]
 pub use crate::released::in_bootstrap_force_new_cluster::*;
@@ -48,10 +48,10 @@ impl Plan {
         Self::new(config, stored, log, Revisions::RaisedUnlessAlone)
     }
 
-    /// Like [`of`](Self::of), with a choice of the revisions.
+    /// Like [`of`](Self::of), but the caller chooses whether the store's revision is raised.
     ///
     /// # Errors
-    /// The same.
+    /// As for `of`.
     #[cfg(feature = "internal")]
     pub fn with_revisions(
         config: &Config,
@@ -85,7 +85,8 @@ impl Plan {
         })
     }
 
-    /// Writes the changes to disk, and to `log`, with which the replica opens afterwards.
+    /// Appends the new entries and hard state to the log on disk, and to `log`, the copy in memory
+    /// from which Raft starts afterwards.
     pub fn carry_out(
         self,
         writer: &mut dyn LogWrite,

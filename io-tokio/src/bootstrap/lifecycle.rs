@@ -1,5 +1,7 @@
 //! Drives the core's [`Lifecycle`](quorate_core::lifecycle::Lifecycle): its timer, its questions
 //! and its log lines. `first_start` and `lifecycle_runner` execute the outputs of their phases.
+//! `Lifecycle` is the state machine that decides which cluster this process belongs to, and whether
+//! it has that cluster's data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +19,7 @@ use crate::driver::DriverLog;
 use crate::transport::Dialer;
 use crate::transport::peers::{SharedLifecycle, profiles};
 
-/// Longest time in which the state machine gets no new view.
+/// Longest interval at which the state machine gets the member's newest status.
 const VIEW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The state machine, and its work that is under way.
@@ -38,7 +40,8 @@ impl LifecycleTask {
         }
     }
 
-    /// Tells the state machine if the replica finds that its history has lost.
+    /// Tells the state machine if Raft finds that a majority follows a leader whose data comes from
+    /// another founding or restore than this member's.
     pub(crate) fn stop_when_outvoted(&self, notes: Arc<DriverLog>) {
         self.pending.push(notes.outvoted().map(|leader| Input::Outvoted { leader }).boxed());
     }

@@ -2,7 +2,9 @@
 //! member runs: it finds out whether the member has lost its data, and whether its peers share its
 //! history.
 //!
-//! The *record* is the file that identifies this member's data directory and those of its peers.
+//! The *record* is the file that identifies this member's data directory and those of its peers. A
+//! *history* is everything that one cluster has committed since it was founded or restored. The
+//! *replica* is the core's state machine for Raft.
 //!
 //! Corresponds to nothing in etcd, which refuses such a start or forgets what it acknowledged.
 
@@ -75,8 +77,8 @@ impl LifecycleRunner {
         Self { own, own_urls, known, listed, dialer, peers, first_log }
     }
 
-    /// Tells the state machine that its member opens with this log. Returns its task, and the
-    /// inputs that the replica needs before its first turn.
+    /// Tells `lifecycle` that the member opens with this log. Returns the task that drives
+    /// `lifecycle`, and the inputs that the replica needs before its event loop first runs.
     pub(crate) fn open(
         &self,
         lifecycle: &Arc<SharedLifecycle>,
@@ -105,7 +107,7 @@ impl LifecycleRunner {
         (task, inputs)
     }
 
-    /// Runs the state machine until it stops the member.
+    /// Drives the `Lifecycle` until it decides that the member must stop.
     pub(crate) async fn run(
         self,
         mut task: LifecycleTask,
@@ -153,7 +155,8 @@ impl LifecycleRunner {
         }
     }
 
-    /// Takes the names of members from a peer's answer: a member without data has none to log.
+    /// Learns the members' names from a peer's answer. A member that has lost its data has no
+    /// member list from which to take names for its log lines.
     fn learn_names(&self, Answer { cluster, members, .. }: &Answer) {
         let unnamed =
             members.iter().filter(|it| self.peers.names().name(MemberId(it.id)).is_empty());

@@ -70,7 +70,7 @@ pub struct Bootstrap {
     pub is_new: bool,
     /// Whether this member may have served before.
     pub has_served: bool,
-    /// The members of a cluster that is joined which run etcd, or may.
+    /// When joining a cluster: its members that run etcd, or that may do so.
     pub etcd_members: Vec<MemberId>,
 }
 
@@ -146,7 +146,7 @@ impl Bootstrap {
     /// Checks the initial cluster that the flags name, and computes its ids.
     pub fn of(settings: &Settings) -> Result<Self, BootstrapError> {
         let own = check_initial(settings)?;
-        Ok(begin(settings, own, &settings.initial_cluster))
+        Ok(new_cluster(settings, own, &settings.initial_cluster))
     }
 
     /// Determines the cluster of a member that has no data yet: from the flags, from DNS, from a
@@ -168,7 +168,8 @@ impl Bootstrap {
     }
 }
 
-/// The state machine of a process that begins, with the record of its directory if there is one.
+/// Creates the `Lifecycle`, the state machine that decides which cluster a starting process belongs
+/// to. `stored` is the identity of its data directory, if it has one.
 pub(crate) fn new_lifecycle(settings: &Settings, stored: Option<Identity>) -> Arc<SharedLifecycle> {
     let mut autopilot = settings.autopilot.clone();
     // A member without --join needs these, too.
@@ -180,18 +181,20 @@ pub(crate) fn new_lifecycle(settings: &Settings, stored: Option<Identity>) -> Ar
 /// Returns the cluster that the flags, DNS or a discovery service name, and the settings with the
 /// members from DNS.
 async fn describe(settings: &Settings) -> Result<(Cow<'_, Settings>, Bootstrap), BootstrapError> {
-    let settings = with_records(settings).await?;
+    let settings = with_srv_members(settings).await?;
     let mut named = Bootstrap::of(&settings)?;
     if let Some(service) = settings.discovery.as_ref().filter(|_| settings.is_new_cluster) {
-        let met = discovery::meet(service, named.member, &show(&settings.initial_cluster)).await?;
-        check_urls_differ(&met).map_err(|_| BootstrapError::DuplicateDiscovered(show(&met)))?;
-        named = begin(&settings, named.member, &met);
+        let discovered =
+            discovery::meet(service, named.member, &show(&settings.initial_cluster)).await?;
+        check_urls_differ(&discovered)
+            .map_err(|_| BootstrapError::DuplicateDiscovered(show(&discovered)))?;
+        named = new_cluster(&settings, named.member, &discovered);
     }
     Ok((settings, named))
 }
 
 /// Returns the settings, with the members from DNS if the flags ask for them.
-async fn with_records(settings: &Settings) -> Result<Cow<'_, Settings>, BootstrapError> {
+async fn with_srv_members(settings: &Settings) -> Result<Cow<'_, Settings>, BootstrapError> {
     let Some(names) = &settings.srv_names else { return Ok(Cow::Borrowed(settings)) };
     let initial_cluster = srv::members(settings, names).await?;
     Ok(Cow::Owned(Settings { initial_cluster, ..settings.clone() }))
@@ -209,8 +212,9 @@ fn check_initial(settings: &Settings) -> Result<MemberId, BootstrapError> {
     Ok(member_id(&texts(&local.1), &settings.token))
 }
 
-/// Only other members can tell that this one has not served.
-fn begin(settings: &Settings, member: MemberId, members: &[(String, Vec<Url>)]) -> Bootstrap {
+/// Describes a new cluster with these members. `has_served` is true as the safe default: only other
+/// members can confirm that this one has never served.
+fn new_cluster(settings: &Settings, member: MemberId, members: &[(String, Vec<Url>)]) -> Bootstrap {
     let mut peers = peers_of(settings, members);
     if settings.srv_names.is_some() {
         // All founders must write the same first entries, and each knows only its own name.
@@ -220,7 +224,7 @@ fn begin(settings: &Settings, member: MemberId, members: &[(String, Vec<Url>)]) 
     Bootstrap { member, cluster, peers, is_new: true, has_served: true, etcd_members: Vec::new() }
 }
 
-/// These members by the IDs they have if they found the cluster.
+/// Returns these members, sorted by the IDs that they get as initial members of a new cluster.
 pub(crate) fn peers_of(settings: &Settings, members: &[(String, Vec<Url>)]) -> Vec<Peer> {
     let peer = |(name, urls): &(String, Vec<Url>)| {
         let peer_urls = texts(urls);

@@ -1,5 +1,7 @@
 //! Asks a peer the core's [`Question`], with pages that etcd's members serve, too.
 //!
+//! A *history* is everything that one cluster has committed since it was founded or restored.
+//!
 //! ```text
 //!   GET /members          its cluster and members; from Quorate also its history
 //!   GET /members/hashkv   its revision, if that is needed and it tells no history
@@ -22,7 +24,8 @@ use crate::address::Url;
 use crate::transport::Dialer;
 use crate::transport::peers::member_page::{ANSWER_BYTES_MAX, ANSWER_MAX, CLUSTER, ask};
 
-/// Asks a question for the member that advertises `own`.
+/// Sends the question to its peer, and returns the outcome as an input for the core. `own` has the
+/// peer URLs that this member advertises.
 pub(super) async fn answer(
     dialer: &Dialer,
     own: &[Url],
@@ -52,7 +55,8 @@ async fn revision(dialer: &Dialer, url: &Url, cluster: ClusterId) -> Option<u64>
     serde_json::from_slice::<Value>(&body).ok()?["header"]["revision"].as_u64()
 }
 
-/// The members' URLs that are among `own`, or else those that resolve alike.
+/// Finds this member's URLs in a peer's member list: those of a member whose URLs are all in `own`,
+/// or else all URLs that resolve to the same address as one in `own`.
 async fn find_own_urls(own: &[Url], members: &[MemberRecord]) -> Vec<String> {
     let texts = |member: &MemberRecord| member.peer_urls.clone();
     let is_own = |text: &String| Url::parse(text).is_ok_and(|url| own.contains(&url));
@@ -61,7 +65,7 @@ async fn find_own_urls(own: &[Url], members: &[MemberRecord]) -> Vec<String> {
         return urls;
     }
     let (own, all): (_, Vec<String>) = (own.to_vec(), members.iter().flat_map(texts).collect());
-    // The replica's loop runs on this thread, and must not wait for a name server.
+    // Raft's event loop runs on this thread, and must not wait for a name server.
     let resolving = tokio::task::spawn_blocking(move || {
         let addresses: Vec<_> = own.iter().filter_map(resolve).collect();
         let leads_here = |url: Url| {

@@ -19,7 +19,7 @@ use crate::overlay::Overlay;
 pub struct Replayed {
     /// Index and term of that entry.
     pub last: (LogIndex, Term),
-    /// The view of that state.
+    /// A read-only snapshot of the keys and of the member's status in that state.
     pub view: View,
     /// The rows that the store would then have.
     pub rows: Arc<dyn StateRead>,

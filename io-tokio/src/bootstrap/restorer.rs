@@ -1,5 +1,6 @@
-//! Runs the attempts of `--restore-from` on another thread, so that the state machine keeps
-//! answering.
+//! Runs the attempts of `--restore-from` on another thread, so that this process keeps answering
+//! its peers. An attempt *stages* the backup's data: it prepares the data on disk, to be installed
+//! later.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub(crate) struct Restorer {
 }
 
 impl Restorer {
-    /// Reads nothing yet. `member` is the folder of that name.
+    /// Reads nothing yet. `member` is the path of the folder `member` in the data directory.
     pub(crate) fn new(settings: RestoreSettings, member: &Path) -> Self {
         let (is_cancelled, staged) = Default::default();
         Self { settings, member: member.to_owned(), is_cancelled, staged }

@@ -54,7 +54,8 @@ const fn flag(
 const NOT_BBOLT: FlagEffect = Without("the store is not bbolt and batches writes itself");
 const NOT_FILES: FlagEffect =
     Without("old snapshots and log segments are deleted as soon as they are unused");
-const OWN_PACE: FlagEffect = Without("compaction runs in slices of less than a millisecond");
+const NO_COMPACTION_TUNING: FlagEffect =
+    Without("compaction runs in slices of less than a millisecond");
 const LEGACY: FlagEffect = Without("etcd ignores it too");
 /// All such flags, in the order of etcd's help.
 pub(super) const ACCEPTED: &[Accepted] = &[
@@ -82,8 +83,8 @@ pub(super) const ACCEPTED: &[Accepted] = &[
         "exit",
         Not("a member that finds no cluster exits; there is no proxy mode"),
     ),
-    flag("compaction-batch-limit", Whole, "0", OWN_PACE),
-    flag("compaction-sleep-interval", Duration, "0s", OWN_PACE),
+    flag("compaction-batch-limit", Whole, "0", NO_COMPACTION_TUNING),
+    flag("compaction-sleep-interval", Duration, "0s", NO_COMPACTION_TUNING),
     flag(
         "bootstrap-defrag-threshold-megabytes",
         Unsigned,

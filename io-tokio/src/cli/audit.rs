@@ -1,7 +1,8 @@
 //! The flags of the audit log.
 //!
-//! A prefix that matches no key fails in silence. So one that looks like a pattern, or like
-//! several prefixes, is refused. `\xNN` writes any byte for those who mean it.
+//! A prefix that matches no key would silently audit nothing. So a prefix that looks like a
+//! pattern, or like several prefixes, is refused. A user who really means such a character writes
+//! its bytes as `\xNN`.
 
 use super::parse::CliError;
 use super::table::Flags;
@@ -11,7 +12,7 @@ use crate::logging::{AuditSettings, LogOutput, Rotation, escape, is_invisible};
 /// has removed. The last one replaces bytes that are not UTF-8.
 const SYNTAX: &str = "*?^$[]{}<>|;，、\"'`“”‘’\u{fffd}";
 
-/// Validates them. `None` if there is no audit log.
+/// Validates the flags of the audit log. Returns `None` if there is no audit log.
 pub(super) fn audit(
     flags: &Flags,
     log_outputs: &[LogOutput],
@@ -61,7 +62,8 @@ fn prefixes(flags: &Flags, flag: &str, words: &[String]) -> Result<Vec<Vec<u8>>,
     words.iter().map(|word| parse_prefix(word).map_err(|letter| describe(word, letter))).collect()
 }
 
-/// The error is the character that is probably not meant literally.
+/// Decodes the escapes in a prefix, and drops trailing `*`. The error is the character that is
+/// probably not meant literally.
 fn parse_prefix(word: &str) -> Result<Vec<u8>, char> {
     let is_syntax = |it: &char| it.is_whitespace() || is_invisible(*it) || SYNTAX.contains(*it);
     let pattern = word.ends_with("/.*").then_some('.');

@@ -12,10 +12,10 @@ use super::table::Flags;
 use crate::backup::restore::{RestoreSettings, time};
 use crate::backup::{BackupSettings, Location};
 
-/// The shortest retention: the bucket is listed four times in it.
+/// The shortest retention period. The bucket is listed four times in each such period.
 const RETENTION_MIN: Duration = Duration::from_secs(4);
 
-/// Validates them. `None` if there is no backup.
+/// Validates the flags of the backup. Returns `None` if there is no backup.
 pub(crate) fn backup(flags: &Flags) -> Result<Option<BackupSettings>, CliError> {
     let key_file = key_file(flags);
     if flags.backup_url.is_empty() {
@@ -37,7 +37,7 @@ fn key_file(flags: &Flags) -> Option<PathBuf> {
     (!flags.backup_key_file.is_empty()).then(|| flags.backup_key_file.clone().into())
 }
 
-/// Validates the flags of a restore, and reads neither the location nor the key.
+/// Validates the flags of a restore, without reading the backup or its key file.
 pub(super) fn restore(flags: &Flags) -> Result<Option<RestoreSettings>, CliError> {
     if flags.restore_from.is_empty() {
         if flags.restore_at.is_empty() && flags.restore_timeline.is_empty() {
@@ -61,6 +61,9 @@ pub(super) fn restore(flags: &Flags) -> Result<Option<RestoreSettings>, CliError
     Ok(Some(RestoreSettings { source, request, key_file: key_file(flags), destination, owner }))
 }
 
+/// Parses `--restore-at` and `--restore-timeline`. A timeline is the part of a backup that one
+/// cluster wrote after it was founded or restored. In `CHOSEN:LATER`, `LATER` is the latest
+/// timeline whose writes the restore may leave behind.
 fn parse_request(at: &str, timelines: &str) -> Result<Request, String> {
     let wanted = match at {
         "" => Wanted::Newest,

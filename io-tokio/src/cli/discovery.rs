@@ -41,11 +41,13 @@ pub struct SrvNames {
 /// Refuses more than one source for the initial members.
 pub(super) fn check_one_source(flags: &Flags) -> Result<(), CliError> {
     let sources = [
+        // Of these three flags, only `--initial-cluster` has a default that is not empty. That
+        // default must not count as a source.
         flags.is_given("initial-cluster") && !flags.initial_cluster.is_empty(),
         !flags.discovery_srv.is_empty(),
         !flags.discovery_endpoints.is_empty(),
     ];
-    if sources.into_iter().filter(|is_given| *is_given).count() > 1 {
+    if sources.into_iter().filter(|is_set| *is_set).count() > 1 {
         return Err(CliError::settings(
             "the initial members are given more than once; keep one of --initial-cluster, \
              --discovery-endpoints and --discovery-srv",
@@ -105,7 +107,9 @@ pub(super) fn discovery(flags: &Flags) -> Result<Option<Discovery>, CliError> {
     }))
 }
 
-/// The user must come with a password: a server cannot prompt for one.
+/// Returns the user name and the password, which is `--discovery-password` or else the part of
+/// `--discovery-user` after a colon. A password is required, because a server cannot prompt for
+/// one.
 fn user(flags: &Flags) -> Result<Option<(String, String)>, CliError> {
     let user = &flags.discovery_user;
     let password = &flags.discovery_password;

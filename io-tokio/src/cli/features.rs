@@ -50,13 +50,14 @@ pub(super) fn features(gates: &str) -> Result<Vec<(Feature, bool)>, CliError> {
         }
         given.push((name, bool::read(value.trim()).map_err(wrong)?));
     }
-    let said = |name: &str| given.iter().rev().find(|(given, _)| *given == name).map(|(_, on)| *on);
+    let explicit_value =
+        |name: &str| given.iter().rev().find(|(given, _)| *given == name).map(|(_, on)| *on);
     let of_stage = |feature: &Feature| match feature.stage {
-        ALPHA => said("AllAlpha"),
-        _ => said("AllBeta"),
+        ALPHA => explicit_value("AllAlpha"),
+        _ => explicit_value("AllBeta"),
     };
     let value = |feature: &Feature| {
-        said(feature.name).or_else(|| of_stage(feature)).unwrap_or_else(|| is_on(feature))
+        explicit_value(feature.name).or_else(|| of_stage(feature)).unwrap_or_else(|| is_on(feature))
     };
     let all: Vec<(Feature, bool)> = ALL.iter().map(|it| (*it, value(it))).collect();
     let has = |name: &str| all.iter().any(|(feature, is_on)| feature.name == name && *is_on);

@@ -20,8 +20,8 @@ use super::parse::{CliError, KnownFlag};
 use super::written_lists::{Source, WrittenList};
 use super::yaml::{self, Map, Value};
 
-/// Nested maps: the path of each, and its keys with the flags they set. An empty flag is a further
-/// map.
+/// Nested maps: the path of each, and its keys with the flags they set. A key with an empty flag
+/// name holds another nested map.
 const MAPS: &[(&str, &[(&str, &str)])] = &[
     (
         "client-transport-security",
@@ -103,7 +103,7 @@ pub(super) struct Content {
     pub(super) only_ours: Vec<String>,
 }
 
-/// Reads the file that the settings call `path`, and that is at `place`.
+/// Reads the file at `place`. `path` is the value of `--config-file`, for error messages.
 pub(super) fn load(path: &str, place: &Path) -> Result<Content, CliError> {
     let wrong =
         |why: String| CliError::settings(format!("cannot read --config-file {path}: {why}"));
@@ -162,7 +162,7 @@ impl Content {
         Ok(())
     }
 
-    /// Notes the value if it is for a list that must be used whole.
+    /// Notes the value if its key is a list that `written_lists` checks for lost entries.
     fn note_list(&mut self, key: &str, value: &Value) {
         let Some(flag) = KnownFlag::find(&key.to_ascii_lowercase()) else { return };
         let text = word(flag, value).filter(|_| !value.is_null()).unwrap_or_default();
@@ -178,7 +178,8 @@ impl Content {
 
     fn take_flag(&mut self, place: &str, name: &str, value: &Value) -> Result<(), String> {
         let Some(flag) = KnownFlag::find(name).filter(|_| !NOT_KEYS.contains(&name)) else {
-            // Nobody would miss the lines until an auditor asks for them.
+            // A misspelled audit key is an error and not a warning, because nobody would notice the
+            // missing audit lines until they are needed.
             if name.starts_with("audit") {
                 return Err(format!(
                     "unknown key {place}; write audit-log, audit-write-prefix or audit-read-prefix"
@@ -197,7 +198,7 @@ impl Content {
             return Ok(());
         }
         self.note_list(name, value);
-        // The word below no longer shows how a number was written.
+        // Check for misleading numbers now: the conversion below rewrites `010` as `8`.
         if let Value::Plain(text) = value {
             let wrong = |expected| format!("{place} must be {expected}");
             self.warnings.extend(super::numbers::check(flag, text).map_err(wrong)?);

@@ -1,9 +1,9 @@
-//! Completes the server's flags by the data that is on its disk already.
+//! Adjusts the server's flags to the data that is already on its disk.
 //!
 //! Invariants
 //! - A default directory with data is used, whether it is named after Quorate or after etcd.
 //! - No cluster is founded beside data that the same settings were probably meant for.
-//! - `--join` opens no port of a member that has run without it.
+//! - Adding `--join` to a member that has run without it does not change where it listens.
 
 use std::path::{Path, PathBuf};
 
@@ -19,7 +19,7 @@ use crate::ids::member_id;
 /// Most entries of a data directory that are searched for etcd's data.
 const ENTRIES_MAX: usize = 100;
 
-/// Returns the warnings.
+/// Adjusts the flags, and returns warnings. Fails if the member would start empty by mistake.
 pub(crate) fn complete(flags: &mut Flags, called: Called) -> Result<Vec<String>, CliError> {
     let mut warnings = Vec::from_iter(choose_default(flags, called));
     let data_dir = match flags.data_dir.as_str() {
@@ -27,7 +27,9 @@ pub(crate) fn complete(flags: &mut Flags, called: Called) -> Result<Vec<String>,
         given => PathBuf::from(given),
     };
     if !has_member(&data_dir) {
-        return check_alone(flags, &data_dir).map(|()| warnings).map_err(CliError::settings);
+        return check_no_other_data(flags, &data_dir)
+            .map(|()| warnings)
+            .map_err(CliError::settings);
     }
     if !flags.join.is_empty() && WithoutJoin::within(&data_dir.join("member")).exists() {
         warnings.extend(join::keep_listeners(flags));
@@ -35,7 +37,7 @@ pub(crate) fn complete(flags: &mut Flags, called: Called) -> Result<Vec<String>,
     Ok(warnings)
 }
 
-/// Whether it has the data of a member of either program.
+/// Whether the directory has the data of a member of either program.
 fn has_member(data_dir: &Path) -> bool {
     is_member_folder(&data_dir.join("member"))
 }
@@ -44,7 +46,7 @@ fn is_member_folder(folder: &Path) -> bool {
     folder.join("store").is_dir() || folder.join("snap/db").exists()
 }
 
-/// Whether etcd has run in it.
+/// Whether etcd has run in the directory.
 fn is_from_etcd(data_dir: &Path) -> bool {
     ["member/snap/db", "member.etcd/snap/db"].iter().any(|file| data_dir.join(file).exists())
 }
@@ -68,7 +70,7 @@ fn choose_default(flags: &mut Flags, called: Called) -> Option<String> {
 }
 
 /// Checks that a member with an empty directory would found no cluster beside other data.
-fn check_alone(flags: &Flags, data_dir: &Path) -> Result<(), String> {
+fn check_no_other_data(flags: &Flags, data_dir: &Path) -> Result<(), String> {
     let may_found = flags.initial_cluster_state == "new" || !flags.join.is_empty();
     if !may_found || set_aside::was_removed(data_dir) {
         return Ok(());
@@ -95,13 +97,15 @@ fn check_alone(flags: &Flags, data_dir: &Path) -> Result<(), String> {
     ))
 }
 
-/// Packages keep their data one level below the folder that everybody remembers.
+/// Finds etcd's data in a direct subdirectory. Distribution packages keep it one level below the
+/// well-known folder, such as in `/var/lib/etcd/default`.
 fn find_inside(data_dir: &Path) -> Option<PathBuf> {
     let entries = std::fs::read_dir(data_dir).ok()?.take(ENTRIES_MAX).flatten();
     entries.map(|entry| entry.path()).find(|path| is_from_etcd(path))
 }
 
-/// etcd's default directory, if it was adopted or has the very member that these flags would found.
+/// etcd's default directory, if `quorate utl adopt` has converted it, or if it has the same member
+/// ID as the member that these flags would found.
 fn find_default(flags: &Flags) -> Option<PathBuf> {
     let default = PathBuf::from(Called::Etcd.data_dir(&flags.name));
     let own = member_id(&list(&flags.initial_advertise_peer_urls), &flags.initial_cluster_token);

@@ -1,4 +1,7 @@
 //! Reads `--join`, and derives from it the name and the URLs that the flags leave open.
+//!
+//! `--join` lists the addresses of a cluster's machines. With it, the *autopilot* founds the
+//! cluster and manages its membership.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -27,7 +30,7 @@ type HostPort = (String, u16);
 struct LocalHost<'a> {
     hostname: String,
     resolve: &'a dyn Fn(&str) -> Vec<IpAddr>,
-    /// The own address from which that one is reached.
+    /// Returns the local address from which a given address is reached.
     source: &'a dyn Fn(IpAddr) -> Option<IpAddr>,
 }
 
@@ -37,7 +40,8 @@ pub(super) fn complete(
     flags: &Flags,
     called: Called,
 ) -> Result<(Flags, autopilot::Settings), CliError> {
-    // A member that is told its URL needs the answers only for spare names in its certificate.
+    // A member that is given its peer URL needs DNS only for additional names in its certificate,
+    // so it does not wait long for the resolver.
     let knows_url = flags.is_given("initial-advertise-peer-urls");
     let wait_max = if knows_url { RESOLVER_WAIT_MAX } else { Duration::MAX };
     let listed = addresses(flags).unwrap_or_default();
@@ -79,7 +83,7 @@ pub(super) fn keep_listeners(flags: &mut Flags) -> Vec<String> {
     warnings
 }
 
-/// Asks the routing table. No packet is sent.
+/// Returns the local address that the routing table chooses for `to`. No packet is sent.
 fn source(to: IpAddr) -> Option<IpAddr> {
     let any: IpAddr =
         if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
@@ -157,7 +161,7 @@ impl LocalHost<'_> {
         own
     }
 
-    /// The place at which other members reach this one.
+    /// Finds the host and port at which other members reach this one.
     fn find_own(&self, flags: &Flags, listed: &[HostPort]) -> Result<HostPort, String> {
         const FLAG: &str = "initial-advertise-peer-urls";
         if flags.is_given(FLAG) {
@@ -230,7 +234,8 @@ fn check(flags: &Flags) -> Result<(), String> {
     if flags.join.is_empty() {
         return Ok(());
     }
-    // At each start, it would make all other members set their data aside.
+    // If it stayed among the flags, each restart would force a new cluster, and all other members
+    // would move their data away.
     if flags.force_new_cluster {
         return Err("--join excludes --force-new-cluster; run `quorate utl recover` once".into());
     }
@@ -284,7 +289,7 @@ fn addresses(flags: &Flags) -> Result<Vec<Url>, String> {
     Ok(urls)
 }
 
-/// Sets the URLs that are not given. Clients have the port below that of peers.
+/// Sets the URLs that are not given. The default client port is the peer port minus one.
 fn set_urls(flags: &mut Flags, is_secure: bool, (host, port): &HostPort) {
     let has_tls = !flags.secret_file.is_empty() || !flags.cert_file.is_empty() || flags.auto_tls;
     let given = |flag, text: &str| given_url(flags, flag, text);
@@ -315,7 +320,7 @@ fn set_urls(flags: &mut Flags, is_secure: bool, (host, port): &HostPort) {
     }
 }
 
-/// The URL of a flag that others can reach, or else any.
+/// Returns one URL of a flag that was set, preferably one that other machines can reach.
 fn given_url(flags: &Flags, flag: &str, text: &str) -> Option<Url> {
     let urls = parse_urls(text).ok().filter(|_| flags.is_given(flag))?;
     urls.into_iter().min_by_key(|url| url.place.is_local())

@@ -27,7 +27,8 @@ const AI_CANONNAME: i32 = 2;
 pub(super) fn find(hostname: &str, addresses: &[IpAddr], listed: &[String]) -> Vec<String> {
     let short = hostname.split('.').next().unwrap_or(hostname);
     let mut names = vec![short.to_owned()];
-    // These names are not looked up, because a new machine's record often follows its start.
+    // These names are not looked up, because a new machine's DNS record is often created only after
+    // the machine has started.
     let domains = listed.iter().filter_map(|name| name.split_once('.'));
     names.extend(domains.map(|(_, domain)| format!("{short}.{domain}")));
     let hosts = fs::read("/etc/hosts").unwrap_or_default();

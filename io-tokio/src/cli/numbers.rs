@@ -1,4 +1,5 @@
-//! Finds numbers that Go or YAML read otherwise than a person: `010` is 8, and `10.000` is 10.
+//! Finds numbers that Go or YAML read differently than a person would: `010` is 8, and `10.000` is
+//! 10.
 //!
 //! A flag of etcd keeps that meaning and warns, because a configuration that starts etcd must start
 //! Quorate. All other flags refuse such a number.

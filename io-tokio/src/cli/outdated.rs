@@ -34,11 +34,11 @@ const OTHERS: [(&str, &str); 16] = [
     ("proxy-write-timeout", NO_PROXY),
 ];
 
-/// Such a flag, variable or key, as it was found.
+/// An outdated flag, environment variable or key of the configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Outdated {
-    /// Its name, as it is written there.
+    /// Its name, as the operator wrote it.
     pub name: String,
     /// The change that the operator should make.
     pub advice: String,
@@ -50,7 +50,8 @@ impl Outdated {
         Some(Self { name: name.to_owned(), advice: advise(flag)? })
     }
 
-    /// Names the successors in the way of a variable, or of a key.
+    /// Rewrites the flags in the advice as variables or as keys of the file. `write` converts one
+    /// flag's name.
     pub(super) fn written_by(self, write: fn(&str) -> String) -> Self {
         let rewrite = |word: &str| {
             let Some(flag) = word.strip_prefix("--") else { return word.to_owned() };

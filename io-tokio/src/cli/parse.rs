@@ -82,7 +82,7 @@ pub(super) struct ParsedFlags {
     pub(super) refused: Vec<Outdated>,
     /// Outdated variables and keys of the file.
     pub(super) ignored: Vec<Outdated>,
-    /// The keys of the file that only etcd ignores.
+    /// The keys of the configuration file that etcd ignores and Quorate applies.
     #[cfg_attr(not(feature = "internal"), expect(dead_code, reason = "only `review` reads it"))]
     pub(super) only_ours: Vec<String>,
     lists: Vec<WrittenList>,
@@ -116,7 +116,8 @@ impl KnownFlag {
         }
     }
 
-    /// Whether it is a duration that etcd lacks, which need not be as awkward to write as etcd's.
+    /// Whether this is a duration flag that only Quorate has. Unlike etcd's, it accepts days, and
+    /// units in the configuration file.
     pub(super) fn is_own_duration(self) -> bool {
         ["backup-retention", "certificate-lifetime", "replace-after"].contains(&self.name())
     }
@@ -160,7 +161,8 @@ impl ParsedFlags {
         Ok(given)
     }
 
-    /// Adds the variables, or replaces all by the configuration file, which is where `locate` says.
+    /// Adds the environment variables. If a configuration file is named, it replaces both flags and
+    /// variables; `locate` translates its path.
     pub(super) fn completed(
         mut self,
         environment: impl IntoIterator<Item = (String, String)>,
@@ -225,11 +227,11 @@ impl ParsedFlags {
         let mut rest = words.iter().peekable();
         while let Some(word) = rest.next() {
             let Some(body) = word.strip_prefix('-').filter(|body| !body.is_empty()) else {
-                return Err(stray(word));
+                return Err(unexpected_word(word));
             };
             let body = body.strip_prefix('-').unwrap_or(body);
             if body.is_empty() {
-                return rest.next().map_or(Ok(()), |word| Err(stray(word)));
+                return rest.next().map_or(Ok(()), |word| Err(unexpected_word(word)));
             }
             let (name, value) = match body.split_once('=') {
                 Some((name, value)) => (name, Some(value)),
@@ -263,7 +265,7 @@ impl ParsedFlags {
     }
 }
 
-fn stray(word: &str) -> CliError {
+fn unexpected_word(word: &str) -> CliError {
     let hint = match word {
         "help" | "version" => format!("use --{word}"),
         "true" | "false" => format!("write a boolean flag as --flag={word}"),

@@ -8,25 +8,27 @@ use super::parse::{CliError, ParsedFlags};
 use super::settings::Settings;
 use super::table::Flags;
 
-/// What Quorate makes of another process's command line, variables and file.
+/// The result of parsing another process's command line, variables and file.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Review {
-    /// The flags that it knows, with the paths as they are written.
+    /// The flags that Quorate knows, with the paths as they are written.
     pub flags: Flags,
-    /// The settings, in which this process can open the files of keys and certificates.
+    /// The validated settings. Their paths of keys and certificates are translated by `locate`, so
+    /// that this process can open the files.
     pub settings: Result<Settings, CliError>,
     /// Outdated flags, which prevent a start.
     pub refused: Vec<Outdated>,
     /// Outdated variables and keys of the file.
     pub ignored: Vec<Outdated>,
-    /// The flags that it accepts without an effect.
+    /// The flags that Quorate accepts, but that have no effect.
     pub without_effect: Vec<&'static str>,
-    /// The keys of the file that only etcd ignores.
+    /// The keys of the configuration file that etcd ignores and Quorate applies.
     pub only_ours: Vec<String>,
 }
 
-/// `locate` says where this process finds a path of the other one. Changes no file.
+/// Parses the other process's settings, and changes no file. `locate` translates a path of that
+/// process into the path at which this process finds the same file.
 pub fn review(
     words: &[String],
     environment: impl IntoIterator<Item = (String, String)>,

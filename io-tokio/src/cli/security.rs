@@ -16,7 +16,8 @@ use crate::tls::{Allowed, Derived, Holder, Pair, Protocol, Security, SelfMade, S
 /// Shortest lifetime of a certificate from the secret.
 const LIFETIME_MIN: Duration = Duration::from_secs(10);
 
-/// The certificates that come from the secret: of each side that has no other.
+/// The certificates that are issued from the secret in `--secret-file`. Each is `None` if there is
+/// no secret, or if a flag names a certificate file for that kind of connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SecretCertificates {
     pub(crate) client: Option<Derived>,
@@ -105,15 +106,15 @@ fn from_secret(flags: &Flags, listen: &ListenUrls) -> Result<SecretCertificates,
     };
     let for_clients = flags.cert_file.is_empty();
     let for_peers = flags.peer_cert_file.is_empty();
-    let of_own = [
+    let need_peer_cert = [
         "peer-trusted-ca-file",
         "peer-client-cert-file",
         "peer-cert-allowed-cn",
         "peer-cert-allowed-hostname",
     ];
-    let stray = of_own.into_iter().find(|flag| for_peers && flags.is_given(flag));
+    let unusable_flag = need_peer_cert.into_iter().find(|flag| for_peers && flags.is_given(flag));
     let lifetime = flags.certificate_lifetime;
-    let conflict = match stray {
+    let conflict = match unusable_flag {
         Some(flag) => {
             Some(format!("--{flag} needs --peer-cert-file; set that, or remove the flag"))
         }
@@ -187,13 +188,15 @@ pub(super) fn warn_of_ports_without_tls(mut settings: Settings) -> Settings {
     settings
 }
 
-/// Warns of a client port that looks protected by a certificate of one's own, and asks for none.
+/// Warns of a client port that looks protected because it has `--cert-file`, but requires no client
+/// certificates.
 pub(super) fn warn_of_open_clients(mut settings: Settings) -> Settings {
     let security = &settings.client_security;
     if security.pair.is_none() || security.must_clients_prove() {
         return settings;
     }
-    // The secret would have closed a local port, too.
+    // Without `--cert-file`, the secret would require client certificates even on a local port. So
+    // with a secret, local ports get the warning too.
     let has_secret = settings.from_secret.peer.is_some();
     let mut urls = settings.listen_client.iter().chain(&settings.listen_client_http);
     let Some(url) = urls.find(|url| has_secret || !url.place.is_local()) else { return settings };
@@ -259,6 +262,8 @@ impl TlsFlags<'_> {
         Ok(Security { asks_clients: security.asks_clients || self.has_secret, ..security })
     }
 
+    /// Returns the certificate and key at positions `at` and `at + 1` of `flags` and `files`: 0 for
+    /// the server's pair, and 2 for the client's.
     fn pair(&self, at: usize) -> Result<Option<Pair>, CliError> {
         let cert_flag = self.flags[at];
         let key_flag = self.flags[at + 1];
@@ -370,13 +375,13 @@ fn protocol(flags: &Flags, remarks: &mut Vec<String>) -> Result<Protocol, CliErr
             flags.tls_min_version, flags.tls_max_version
         )));
     }
-    let (suites, unspoken) = Protocol::parse_suites(&flags.cipher_suites).map_err(|name| {
+    let (suites, unsupported) = Protocol::parse_suites(&flags.cipher_suites).map_err(|name| {
         CliError::settings(format!(
             "unknown cipher suite {name:?} in --cipher-suites; write names such as \
              TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"
         ))
     })?;
-    let is_given = !(suites.is_empty() && unspoken.is_empty());
+    let is_given = !(suites.is_empty() && unsupported.is_empty());
     if is_given && min == Version::Tls13 {
         return Err(CliError::settings(
             "--cipher-suites applies to TLS1.2, and only TLS1.3 is enabled; remove the flag",
@@ -390,11 +395,11 @@ fn protocol(flags: &Flags, remarks: &mut Vec<String>) -> Result<Protocol, CliErr
             flags.cipher_suites
         )));
     }
-    if !unspoken.is_empty() {
+    if !unsupported.is_empty() {
         remarks.push(format!(
             "--cipher-suites: only suites with ECDHE and GCM or CHACHA20 are supported; ignored: \
              {}",
-            unspoken.join(",")
+            unsupported.join(",")
         ));
     }
     Ok(protocol)

@@ -137,7 +137,7 @@ pub struct Settings {
     pub timeout: SlowThresholds,
     /// Interval at which all stored data is read and verified.
     pub scrub_interval: Duration,
-    /// The recording of what enters the state, if there is one.
+    /// The settings of `--record`, which writes the inputs of the state machine to files.
     pub recording: Option<RecordingSettings>,
     /// Interval of progress notifications on idle watches.
     pub watch_progress_interval: Duration,
@@ -169,9 +169,9 @@ pub struct Settings {
     pub learner_serves_watches: bool,
     /// The `quorate discover` whose list the console shows.
     pub console_discover_url: Option<Url>,
-    /// The additions to raft.
+    /// The settings of Quorate's extensions to Raft.
     pub(crate) consensus: Consensus,
-    /// The settings that follow from `--join`.
+    /// The settings of the autopilot, which manages the membership of a cluster with `--join`.
     pub(crate) autopilot: Autopilot,
     /// The certificates that follow from `--secret-file`.
     pub(crate) from_secret: SecretCertificates,
@@ -298,11 +298,11 @@ fn bcrypt_cost(cost: u64) -> u32 {
 }
 
 fn check(flags: &Flags) -> Result<(), CliError> {
-    check_pace(flags)?;
+    check_raft_timing(flags)?;
     check_words(flags)
 }
 
-fn check_pace(flags: &Flags) -> Result<(), CliError> {
+fn check_raft_timing(flags: &Flags) -> Result<(), CliError> {
     let heartbeat = flags.heartbeat_interval;
     let election = flags.election_timeout;
     if heartbeat == 0 {
@@ -381,14 +381,14 @@ fn advertised(flag: &str, text: &str) -> Result<Vec<Url>, CliError> {
 fn all_listening(flags: &Flags) -> Result<ListenUrls, CliError> {
     Ok(ListenUrls {
         client: listening("listen-client-urls", &flags.listen_client_urls)?,
-        client_http: listening_if("listen-client-http-urls", &flags.listen_client_http_urls)?,
+        client_http: optional_listening("listen-client-http-urls", &flags.listen_client_http_urls)?,
         peer: listening("listen-peer-urls", &flags.listen_peer_urls)?,
-        metrics: listening_if("listen-metrics-urls", &flags.listen_metrics_urls)?,
+        metrics: optional_listening("listen-metrics-urls", &flags.listen_metrics_urls)?,
     })
 }
 
 /// Like `listening`, but accepts an empty list.
-fn listening_if(flag: &str, text: &str) -> Result<Vec<Url>, CliError> {
+fn optional_listening(flag: &str, text: &str) -> Result<Vec<Url>, CliError> {
     if text.is_empty() { Ok(Vec::new()) } else { listening(flag, text) }
 }
 
@@ -463,6 +463,8 @@ fn recording(flags: &Flags) -> Result<Option<RecordingSettings>, CliError> {
     Ok((!flags.record.is_empty()).then_some(RecordingSettings { folder, bytes_max, hashes_values }))
 }
 
+/// Converts `--quota-backend-bytes` as etcd does: 0 means the default, and a negative value means
+/// no limit, which the settings write as 0.
 fn quota(bytes: i64) -> u64 {
     match u64::try_from(bytes) {
         Ok(0) => QUOTA_BACKEND_BYTES,
@@ -526,8 +528,8 @@ fn access(flags: &Flags) -> Result<Access, CliError> {
     let origins = Listed::parse(&flags.cors.to_ascii_lowercase());
     let hosts = Listed::parse(&flags.host_whitelist);
     let is_origin = |name: &&String| name.starts_with("http://") || name.starts_with("https://");
-    let odd = origins.names().find(|name| !is_origin(name)).cloned();
-    match odd {
+    let invalid = origins.names().find(|name| !is_origin(name)).cloned();
+    match invalid {
         None => Ok(Access { origins, hosts }),
         Some(name) => Err(CliError::settings(format!(
             "invalid --cors: {name:?} is not an origin; write http://host:port or https://host:port"

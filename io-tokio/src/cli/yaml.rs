@@ -77,7 +77,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Value, String> {
             Event::StreamEnd { .. } => return Ok(Value::Plain(String::new())),
             event => {
                 let value = reader.value(event)?;
-                // Reports what cannot follow the value.
+                // Reading one more event reports a syntax error directly after the value.
                 reader.next()?;
                 return Ok(value);
             }
@@ -85,8 +85,8 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Value, String> {
     }
 }
 
-/// Returns the top-level entries as they were written, also those that [`parse`] drops: of repeated
-/// keys, and of later documents up to their first fault.
+/// Returns the top-level entries as they were written, including those that [`parse`] drops:
+/// repeated keys, and the entries of later documents. Stops at the first error.
 pub(super) fn written_entries(bytes: &[u8]) -> Vec<(String, Value)> {
     let (text, ..) = encoding_rs::UTF_8.decode(bytes);
     let mut reader = Reader { events: Parser::new_from_str(&text), anchors: HashMap::new() };
@@ -139,7 +139,7 @@ impl<'a> Reader<'a> {
             }
             _ => return Err("it ends too early".to_owned()),
         };
-        // 0 is no anchor.
+        // The parser gives a value without an anchor the ID 0.
         if anchor != 0 {
             self.anchors.insert(anchor, value.clone());
         }
@@ -196,7 +196,8 @@ fn merge(map: &mut Map, value: &Value) -> Result<(), String> {
     }
 }
 
-/// Makes a value from text. A tag such as `!!str` replaces the quotes or their absence.
+/// Makes a value from text. A tag such as `!!str` decides whether the value counts as plain or
+/// quoted, whatever its style.
 fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, String> {
     let is_plain = match tag.map(|tag| (tag.core_suffix(), tag)) {
         None => matches!(style, ScalarStyle::Plain { .. }),

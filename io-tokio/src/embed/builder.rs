@@ -13,7 +13,7 @@ use crate::cli::settings::Settings;
 use crate::cli::{self, Called, Outcome};
 use crate::member::MemberOptions;
 
-/// Time in which a member that is stopping frees its data directory.
+/// How long a start waits for a stopping member to unlock the data directory.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The flags with the URLs for clients, and those for peers.
 const CLIENT_URLS: [&str; 2] = ["listen-client-urls", "advertise-client-urls"];
@@ -26,9 +26,9 @@ pub(super) const PEER_URLS: [&str; 2] = ["listen-peer-urls", "initial-advertise-
 /// | [`Server::builder`] | a temporary folder, and loopback ports that the kernel chooses |
 /// | [`from_flags`](Self::from_flags), [`from_file`](Self::from_file) | those of the program |
 ///
-/// The environment is not read, except for the `AWS_` variables of a backup to S3. Flags about the
-/// log and about profiles have no effect, because they concern the whole process: a member's log
-/// lines are events of the `tracing` crate. `--audit-log` does have its effect.
+/// The environment is not read, except for the `AWS_` variables of a backup to S3. The flags for
+/// logging and for CPU profiling (`--enable-pprof`) have no effect, because they concern the whole
+/// process. A member's log lines are events of the `tracing` crate. `--audit-log` works as usual.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Builder {
@@ -95,32 +95,40 @@ impl Builder {
         Ok(server)
     }
 
-    /// Whether a flag is set whose name begins like that.
+    /// Whether `flags` has a flag whose name begins with `prefix`.
     pub(super) fn has(&self, prefix: &str) -> bool {
         self.flags.iter().any(|(name, _)| name.starts_with(prefix))
     }
 
-    /// Whether the flags say anything about the member's peers, or about its URLs for them.
+    /// Whether the caller may have chosen the member's peers or its peer URLs. That is assumed of
+    /// every command line and file, which are not parsed yet.
     pub(super) fn names_peers(&self) -> bool {
         let others = ["initial-cluster", "discovery", "join"];
         !matches!(self.base, Base::Temporary)
             || PEER_URLS.iter().chain(&others).any(|prefix| self.has(prefix))
     }
 
-    /// Sets a token that no other cluster has, even if it once had the same ports.
+    /// Sets a random cluster token, so that the cluster's ID differs from that of an earlier
+    /// cluster on the same ports.
     pub(super) fn with_new_token(self) -> Self {
         self.flag("initial-cluster-token", rand::random::<u64>())
     }
 
-    /// Sets these flags to the URL of that port.
-    pub(super) fn at(self, names: &[&str], port: &ReservedPort) -> Self {
-        let url = port.url.to_string().replacen("http", "https", self.has("secret-file").into());
+    /// Sets each flag in `names` to the URL of `port`: `https` with `--secret-file`, which turns on
+    /// TLS, and `http` otherwise.
+    pub(super) fn with_url_of(self, names: &[&str], port: &ReservedPort) -> Self {
+        let mut url = port.url.to_string();
+        if self.has("secret-file") {
+            url = url.replacen("http", "https", 1);
+        }
         names.iter().fold(self, |builder, name| builder.flag(name, &url))
     }
 
-    /// Reserves what the flags leave open, and checks them.
+    /// Reserves the ports and the folder that the flags do not name, and validates the flags.
     pub(super) fn prepare(mut self) -> Result<Launch, Error> {
         let mut reserved = ReservedResources::default();
+        // If this builder makes up the peer URLs and the token, no existing cluster can know them.
+        // The member then founds its own cluster without first looking for a running one.
         let has_new_urls = !self.names_peers();
         let words = match self.base.clone() {
             Base::Process(settings) => return Ok(Launch::new(*settings)),
@@ -143,17 +151,19 @@ impl Builder {
             },
             has_new_urls,
             _reserved: Arc::new(reserved),
-            // A profile is taken with a signal.
+            // CPU profiling needs a signal handler, which an embedded member must not install.
             ..Launch::new(Settings { has_profiles: false, ..settings })
         })
     }
 
+    /// Reserves a port for each kind of URL that no flag sets, and a temporary folder if no data
+    /// directory is set.
     fn reserve(mut self, reserved: &mut ReservedResources) -> Result<Self, Error> {
         let console = self.has("console").then_some(&["listen-metrics-urls"][..]);
         for names in [&CLIENT_URLS[..], &PEER_URLS].into_iter().chain(console) {
             if !names.iter().any(|name| self.has(name)) {
                 let port = ReservedPort::new()?;
-                self = self.at(names, &port);
+                self = self.with_url_of(names, &port);
                 reserved.ports.push(port);
             }
         }

@@ -21,7 +21,7 @@ use crate::member::StopMode;
 
 /// Time in which the wanted leader must be elected.
 const ELECTION_MAX: Duration = Duration::from_secs(30);
-/// Interval at which the members are looked at meanwhile.
+/// Interval at which the members' status is polled during that wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A throw-away cluster on loopback ports, whose members can be killed and cut off.
@@ -78,7 +78,7 @@ impl Cluster {
         for (number, peer_port) in ports.into_iter().enumerate() {
             let name = format!("m{number}");
             let own = builder.clone().data_dir(path.join(&name)).flag("name", name);
-            let mut launch = own.at(&PEER_URLS, &peer_port).prepare()?;
+            let mut launch = own.with_url_of(&PEER_URLS, &peer_port).prepare()?;
             let own = peer_port.url.place.clone();
             let isolated = cluster.isolated.subscribe();
             launch.sockets = Arc::new(Links { own, isolated });
@@ -102,12 +102,13 @@ impl Cluster {
         self.running().find_map(|(_, server)| server.console())
     }
 
-    /// Waits until all members that run and are not isolated follow one of them, and returns it.
+    /// Waits until all members that run and are not isolated follow one of them, and returns that
+    /// leader's number.
     ///
     /// # Errors
     /// That takes more than 30 seconds.
     pub async fn leader(&self) -> Result<usize, Error> {
-        elected(|| self.agreed_leader()).await
+        wait_for_election(|| self.agreed_leader()).await
     }
 
     /// Makes that member the leader.
@@ -116,7 +117,7 @@ impl Cluster {
     /// That takes more than 30 seconds.
     pub async fn move_leader(&self, to: usize) -> Result<(), Error> {
         let successor = &self.members[to];
-        elected(|| {
+        wait_for_election(|| {
             let leader = self.agreed_leader()?;
             let id = successor.facts()?.member;
             let hand_over = |core: &CoreHandle| core.hand_over(Some(id), "a test asks for it");
@@ -138,7 +139,8 @@ impl Cluster {
     }
 
     /// Starts a member again with its data; kills it first if it runs. Does not wait for a leader,
-    /// so that members can be restarted one after the other. Its clients wait until it has one.
+    /// so that members can be restarted one after the other. The member's clients wait until there
+    /// is a leader.
     ///
     /// # Errors
     /// The member cannot start.
@@ -209,14 +211,15 @@ impl Member {
 }
 
 impl Drop for Cluster {
-    /// Lets the members stop side by side. Each is waited for when it is dropped.
+    /// Asks all members to stop, so that they stop in parallel. Dropping each member then waits for
+    /// its thread.
     fn drop(&mut self) {
         self.request_stop();
     }
 }
 
-/// Polls until there is a result.
-async fn elected<T>(poll: impl Fn() -> Option<T>) -> Result<T, Error> {
+/// Calls `poll` until it returns a result. Fails with `NoLeader` after `ELECTION_MAX`.
+async fn wait_for_election<T>(poll: impl Fn() -> Option<T>) -> Result<T, Error> {
     let polling = async {
         loop {
             match poll() {

@@ -1,4 +1,5 @@
-//! The life of a member on its own thread: ports, threads, opening, serving, and the end of all.
+//! Runs a member on its own thread: binds its ports, starts its threads, opens its data, serves,
+//! and shuts everything down.
 
 use std::sync::{Arc, OnceLock};
 
@@ -26,7 +27,8 @@ use crate::transport::{Dialer, IoThreads, SocketSource, Sockets};
 pub(super) struct Launch {
     pub(super) settings: Settings,
     pub(super) opening: MemberOptions,
-    /// See [`Network`].
+    /// Whether the peer URLs and the token were made up for this start, so that no existing cluster
+    /// can know them. See [`Network`].
     pub(super) has_new_urls: bool,
     /// Makes the connections to other members.
     pub(super) sockets: Arc<dyn SocketSource>,
@@ -63,8 +65,8 @@ impl Launch {
         }
     }
 
-    /// Runs the member to its end. With `--join`, a new member follows a removed one. A member that
-    /// has accepted its recovery starts again. Blocking.
+    /// Runs the member to its end. With `--join`, a removed member starts again as a new member.
+    /// After `cluster recover`, the member starts again as the only voter. Blocks the thread.
     pub(super) fn run(&self, status: &watch::Sender<Status>) -> Result<Stopped, Error> {
         let keyrings = Keyrings::read(&self.settings).map_err(Error::Start)?;
         let mut run = self.next_run(self.settings.is_forced_alone);

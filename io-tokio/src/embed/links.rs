@@ -1,5 +1,5 @@
-//! Connections between the members of a test cluster, which can be cut. Each connection is made by
-//! one of them, so it is enough to control that end.
+//! Connections between the members of a test cluster, which can be cut. Every connection is dialed
+//! by a member of the cluster, so it is enough to control the dialing end.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

@@ -20,7 +20,8 @@ impl ReservedPort {
         let reserve = || {
             let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
             socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
-            // Only now: with it, the kernel may choose a port that is reserved already.
+            // `SO_REUSEADDR` lets the member's listener bind this port. It is set after `bind`,
+            // because otherwise the kernel may choose a port that is reserved already.
             socket.set_reuse_address(true)?;
             let port = socket.local_addr()?.as_socket().map_or(0, |address| address.port());
             Ok(Self { _socket: socket, url: Url::http(Ipv4Addr::LOCALHOST.to_string(), port) })

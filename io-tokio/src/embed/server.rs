@@ -12,7 +12,7 @@ use crate::console;
 use crate::driver::CoreHandle;
 use crate::member::StopMode;
 
-/// As much as a main thread has: opening a member replays its log.
+/// The stack size of a main thread, because opening a member replays its log.
 const STACK_BYTES: usize = 8 << 20;
 
 /// A running member. It has threads of its own, and works beside any async runtime.
@@ -80,7 +80,7 @@ impl Server {
         Ok(Self { launch, status, thread: Some(thread) })
     }
 
-    /// Waits until the status is such. It is an error if the member ends first.
+    /// Waits until `holds` is true of the status. It is an error if the member ends first.
     pub(super) async fn wait_until(&self, holds: fn(&Status) -> bool) -> Result<(), Error> {
         let mut status = self.status.clone();
         let Ok(status) = status.wait_for(|it| holds(it) || it.end.is_some()).await else {

@@ -1,4 +1,4 @@
-//! Folders for data that ends with its member.
+//! Temporary data directories, which are removed when their member is dropped.
 
 use std::path::{Path, PathBuf};
 
@@ -6,11 +6,12 @@ use tempfile::TempDir;
 
 use super::Error;
 
-/// Size of the log's files. Each is allocated at once, and many clusters may run side by side.
+/// Size of each file of the Raft log. It is small, because each file is preallocated and many
+/// clusters may run side by side.
 pub(super) const SEGMENT_BYTES: u64 = 4 << 20;
-/// A file system in memory. A new store takes some hundred syncs, which cost nothing there.
+/// A file system in memory. A new store takes a few hundred fsyncs, which cost nothing there.
 const IN_MEMORY: &str = "/dev/shm";
-/// The room that it must have. In a container it is tiny.
+/// The free space that `IN_MEMORY` must have to be used. In a container it is often tiny.
 const FREE_BYTES_MIN: u64 = 2 << 30;
 
 /// Creates a folder that is removed when it is dropped: in `parent`, else in `TMPDIR`, else in

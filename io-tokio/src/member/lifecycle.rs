@@ -68,7 +68,8 @@ pub enum Stopped {
     /// Its disk failed, or it cannot use what is stored there.
     #[error("{0}")]
     Storage(String),
-    /// Its data belongs to another history than that of its cluster. The data is kept.
+    /// Its data comes from a different founding or restore than the data of its cluster. The data
+    /// is kept.
     #[error("{0}")]
     OtherHistory(String),
     /// It failed for another reason.

@@ -1,5 +1,8 @@
 //! Opening a member: a directory and settings become two state machines and their running loops.
 //!
+//! `Replica` is the state machine for Raft, and `State` the one that applies entries. Each runs in
+//! its own event loop.
+//!
 //! ```text
 //! data directory --lock--> identity --recover--> log, store --open--> Replica, State --> loops
 //! ```
@@ -78,14 +81,15 @@ const STOP_MAX: Duration = Duration::from_millis(900);
 pub(crate) struct MemberOptions {
     /// Time for which to wait for a data directory that is in use; `None` for no limit.
     pub(crate) lock_timeout: Option<Duration>,
-    /// Whether the process outlives the member. A loop that was left behind would then go on
+    /// Whether the process outlives the member. A loop that did not stop in time would then keep
     /// writing to a directory that is no longer locked.
     pub(crate) is_embedded: bool,
     /// Size of the log's files, if not the usual one.
     pub(crate) segment_bytes: Option<u64>,
     /// See [`Config::stands_first`].
     pub(crate) stands_first: bool,
-    /// The revisions of this run, if `cluster recover` has asked for it.
+    /// How the store's revision is raised, if `cluster recover` has asked for a recovery in this
+    /// run.
     pub(crate) recovery: Option<Revisions>,
     /// Connects the backup's thread with its gRPC service.
     pub(crate) backup_control: backup::Control,
@@ -106,8 +110,8 @@ impl MemberOptions {
 
     /// The time that the loops may take to stop. None may still write during a recovery.
     fn stop_timeout(&self) -> Duration {
-        let goes_on = self.is_embedded || self.progress.recovery.accepted.initialized();
-        if goes_on { Duration::MAX } else { STOP_MAX }
+        let process_continues = self.is_embedded || self.progress.recovery.accepted.initialized();
+        if process_continues { Duration::MAX } else { STOP_MAX }
     }
 
     /// Resolves when the member is asked to stop.
@@ -262,7 +266,7 @@ async fn until_end(
     Stopped::OtherHistory(file.with_way_back(&advice))
 }
 
-/// Creates the loops. Only a recorded state has the recorder's code around it.
+/// Creates the loops. `State` is wrapped in the recorder only with `--record`.
 fn prepare_loops(
     parts: Parts<Replica, State>,
     recorder: Option<Recorder>,
@@ -322,8 +326,9 @@ fn lock(settings: &Settings, options: &MemberOptions) -> Result<DataDir, Storage
     Ok(dir)
 }
 
-/// Opens the disk, and the state on it. A store that is damaged is set aside and filled again, by
-/// the log or by the leader; not where this member shall go on alone, with what it has.
+/// Opens the disk, and the state on it. A store that is damaged is set aside and filled again, from
+/// the log or by the leader. That is not done with `--force-new-cluster`, where this member's data
+/// is all that is left.
 fn open_disk(
     settings: &Settings,
     dir: &DataDir,
@@ -339,7 +344,8 @@ fn open_disk(
         found.store.limit_memory(settings.memory_limit);
         check_layout(found.snapshot.as_ref(), config.rules_known)?;
         let log = found.log.load(&found.stored)?;
-        // Nothing but the store is read from here on.
+        // From here on only the store is read, so any fault that is not the operating system's
+        // counts as damage to the store.
         let place = |fault: StorageFault| {
             found.store.place(StorageFault { is_damage: !fault.is_of_system(), ..fault })
         };
@@ -362,7 +368,8 @@ fn open_disk(
         && let Err(fault) = check_rules_followed(found.snapshot.as_ref(), &log, config.rules_known)
     {
         drop((found, state));
-        // Where nobody can fill another store, nobody differs from this one.
+        // An error is ignored: if no other member can fill a new store, then there is also no
+        // member from which this store could differ.
         recovery::replace_store(dir, fault, &rows).ok();
         (found, state, _) = open()?;
     }
@@ -387,7 +394,7 @@ fn load_log(config: &Config, found: &Recovered) -> Result<LogContents, StorageFa
     Ok(log)
 }
 
-/// Whether a log holds nothing yet, not even how the group began.
+/// Whether a log holds nothing yet, not even the cluster's initial membership.
 fn is_blank(log: &LogContents) -> bool {
     *log == LogContents::default()
 }
@@ -421,6 +428,8 @@ fn configure(
     config.client_urls = settings.advertise_client.iter().map(ToString::to_string).collect();
     config.bootstrap = if bootstrap.is_new { bootstrap.peers } else { Vec::new() };
     config.seed = seed;
+    // The IDs of proposals count up from a multiple of this number, and must not repeat those of an
+    // earlier run.
     config.boot = now_ms();
     config.heartbeat_interval = settings.heartbeat_interval;
     config.election_timeout = settings.election_timeout;
@@ -454,7 +463,7 @@ fn configure(
     config
 }
 
-/// Snapshots taken apart and put together by the disk.
+/// Splits the store's snapshots into chunks for sending, and passes received chunks to the core.
 struct CoreSnapshots {
     core: CoreHandle,
     lifecycle: Arc<SharedLifecycle>,
@@ -472,7 +481,8 @@ impl CoreSnapshots {
 
 impl Snapshots for CoreSnapshots {
     fn chunks(&self, header: SnapshotHeader, snapshot: Arc<dyn StateRead>) -> Chunks {
-        // Older releases, which take no compressed chunks, may be members until then.
+        // Until the cluster allows segment files, it may have members of older releases, which
+        // cannot read compressed chunks.
         let mut compression = (allows_segments(&*snapshot) == Ok(true)).then(Compression::default);
         Box::new(SnapshotChunks::new(header, snapshot).map(move |chunk| match &mut compression {
             Some(compression) => Ok(pack(chunk?, compression)),
@@ -487,7 +497,8 @@ impl Snapshots for CoreSnapshots {
     ) -> Result<(), String> {
         let mut index = 0;
         let mut revision = 1;
-        // Without its end, the snapshot is discarded.
+        // If the core does not admit the snapshot, the end mark is withheld, which discards the
+        // snapshot.
         let chunks = chunks.map(unpack).take_while(|chunk| {
             match &chunk.chunk {
                 Some(Chunk::Header(header)) => {

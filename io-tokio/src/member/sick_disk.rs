@@ -1,4 +1,8 @@
-//! Waits for a disk that is full, hangs or fails reads. A new process would meet the same disk.
+//! Waits for a disk that is full, hangs or fails reads. Exiting would not help, because a restarted
+//! process would find the same disk.
+//!
+//! A member is *fenced* when its stored state is damaged or unreadable. It then serves nothing
+//! until the leader repairs it with a snapshot.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -94,10 +98,11 @@ async fn write_until_done(
     }
 }
 
-/// Notices that read errors have passed. If they have fenced all members, none can repair another.
+/// Detects that the disk's read errors have stopped. Without this, a cluster in which read errors
+/// have fenced all members would never recover, because none can repair another.
 pub(super) struct ReadErrors {
     store: PathBuf,
-    /// The process's count before the store was opened.
+    /// The process's count of read errors before the store was opened.
     before: u64,
 }
 

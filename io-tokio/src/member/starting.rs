@@ -53,12 +53,13 @@ impl StartingMember<'_> {
             return self.open(self.begin(None)?);
         }
         let loaded = self.open(self.stored_member().map_err(fault)?)?;
-        // The flags of a member that joins need not be complete any more: it waits to be spoken to.
+        // A member that joins with `--initial-cluster-state existing` does not decide again,
+        // because its flags need not be complete any more. It waits for the leader to contact it.
         let may_begin_again = self.settings.is_new_cluster || self.settings.has_join();
         if !is_blank(&loaded.log) || !may_begin_again {
             return Ok(loaded);
         }
-        // The first start has ended before its first entry.
+        // The log is empty: an earlier first start ended before it wrote an entry. Decide again.
         let Config { cluster, member, has_served, .. } = loaded.config;
         drop(loaded);
         self.open(self.begin(Some(BlankLog { cluster, member, is_first: !has_served }))?)
@@ -117,7 +118,8 @@ impl StartingMember<'_> {
         Ok(LoadedMember { config, known, clock, found, state, recorder, log })
     }
 
-    /// Lets the core decide what a member without entries becomes, and prepares the disk for that.
+    /// Lets the core decide whether a member with an empty log founds a cluster or joins one, and
+    /// prepares the disk for that.
     fn begin(&self, log: Option<BlankLog>) -> Result<Bootstrap, String> {
         let Self { settings, lifecycle, network, options, .. } = *self;
         let fault = |fault: StorageFault| fault.what;

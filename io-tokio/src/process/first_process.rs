@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-/// Each signal, and whether no command has caught it.
+/// Each signal, with a flag that stays true until a command installs its own handler.
 static UNCAUGHT: LazyLock<[(i32, Arc<AtomicBool>); 2]> =
     LazyLock::new(|| [SIGINT, SIGTERM].map(|signal| (signal, Arc::new(AtomicBool::new(true)))));
 
@@ -17,8 +17,8 @@ pub fn end_by_signals() {
         return;
     }
     for (signal, is_uncaught) in &*UNCAUGHT {
-        // Shells report a process that a signal has ended with this code. After an error, the
-        // process can still be killed.
+        // Shells report 128 plus the signal's number for a process that a signal has ended. An
+        // error is ignored, because SIGKILL still ends the process.
         let _ = signal_hook::flag::register_conditional_shutdown(
             *signal,
             128 + signal,

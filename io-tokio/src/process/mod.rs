@@ -64,7 +64,8 @@ pub fn main() -> ExitCode {
 
 /// Starts the process's log with the configured outputs.
 pub(crate) fn start_log(settings: &Settings) -> io::Result<()> {
-    // Old log files are compressed at once, maybe on the member's disks.
+    // Starting the log compresses old log files, which may be on the member's disks. So the disk
+    // budget must know those directories first.
     budget::observe(&settings.data_dir);
     budget::observe(&settings.wal_dir);
     let Settings { log_level, log_format, log_outputs, log_rotation, .. } = settings;
@@ -86,7 +87,7 @@ fn run(builder: Builder, warnings: Vec<String>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the main runtime: {error}"));
     match runtime.and_then(|runtime| runtime.block_on(serve(builder))) {
-        Ok(End::Signal(number)) => end_by(number),
+        Ok(End::Signal(number)) => exit_by_signal(number),
         Ok(End::Member(Ended::Removed)) => {
             let error = "the member has been permanently removed from the cluster";
             warn!(error, "server error");
@@ -108,7 +109,7 @@ fn run(builder: Builder, warnings: Vec<String>) -> ExitCode {
 async fn serve(builder: Builder) -> Result<End, String> {
     let signals = other_signals::install().and_then(|()| Signals::new());
     let mut signals = signals.map_err(|error| format!("cannot handle signals: {error}"))?;
-    // Dropping it shuts the member down.
+    // Dropping this future shuts the member down.
     let serving = pin!(async {
         let server = builder.start().await?;
         notify_ready();
@@ -152,9 +153,9 @@ impl MemberServer<'_> {
 }
 
 /// Ends the process with the signal itself, so that its parent sees the cause. The first process of
-/// a container cannot do that, and exits with success. So does a build that records a profile,
-/// which is written at a normal exit.
-fn end_by(number: i32) -> ExitCode {
+/// a container cannot do that, and exits with success. So does an instrumented build
+/// (`cfg(counting)`), which writes its execution profile only at a normal exit.
+fn exit_by_signal(number: i32) -> ExitCode {
     if std::process::id() != 1 && !cfg!(counting) {
         logging::flush();
         // Returns only if the signal could not be sent.

@@ -25,6 +25,8 @@ const QUIT_CODE: i32 = 2;
 
 /// Installs the handlers.
 pub(super) fn install() -> io::Result<()> {
+    // Any handler replaces the default action. This one sets a flag that is true already, so it
+    // does nothing.
     let always = Arc::new(AtomicBool::new(true));
     for number in IGNORED.map(Signal::as_raw).into_iter().chain(platform::own_signals()) {
         // Emulators keep some signals for themselves.

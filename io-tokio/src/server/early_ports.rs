@@ -26,11 +26,12 @@ use crate::transport::bind::Bound;
 use crate::transport::listen::{AnyGrpc, Connections, Http2, PortOptions, Router};
 use crate::transport::{InputEnd, IoThreads, IsSecure};
 
-/// Largest body with which a request waits under TLS. A longer one stays unread, and would hide
-/// that its caller has gone. Without TLS, etcd's backlog holds such requests, too.
+/// Largest body with which a request over TLS may wait for the member. A longer body stays unread,
+/// so the server would not notice that the client has closed the connection. Without TLS, etcd's
+/// backlog holds such requests, too.
 const WAITING_BYTES_MAX: u64 = 4 << 10;
 
-/// The stand-ins for a member's ports.
+/// Placeholders that answer on a member's ports until the member serves them.
 pub(crate) struct EarlyPorts {
     /// The member takes these over.
     pub(super) connections: Arc<Connections>,
@@ -40,7 +41,7 @@ pub(crate) struct EarlyPorts {
     pub(super) metrics: Arc<EarlyPort>,
 }
 
-/// The stand-in for one kind of port.
+/// The placeholder for one kind of port.
 pub(super) struct EarlyPort {
     surface: Surface,
     access: Access,
@@ -138,7 +139,8 @@ impl EarlyPort {
         Some(page.map(Body::new))
     }
 
-    /// Waits until the member serves, or the caller has gone. Its write must not be executed then.
+    /// Waits until the member serves, and returns its port. Returns `None` if the client leaves
+    /// first, because its write must then not be executed.
     async fn await_successor(&self, end: Option<InputEnd>) -> Option<&Port<Services>> {
         tokio::select! {
             biased;

@@ -6,8 +6,8 @@ use crate::cli::settings::Settings;
 use crate::http::ClusterFlags;
 use crate::tokens::TokenKind;
 
-/// The whole page: [`ClusterFlags`], and the flags that decide which clients a member serves. It
-/// needs no login, so it names no key of tokens.
+/// The whole page: [`ClusterFlags`], and the flags that decide which clients a member serves. The
+/// page needs no login, so it leaves out the key files of `--auth-token`.
 pub(super) fn page(settings: &Settings) -> Value {
     let mut page = json!(ClusterFlags {
         election_timeout: u64::try_from(settings.election_timeout.as_millis()).ok(),

@@ -1,12 +1,15 @@
 //! Serves an opened member at its ports, and stops it.
 //!
+//! A member's *attributes* are its name and client URLs, which it publishes through Raft at each
+//! start. Its *facts* are a read-only copy of its status: leader, members, sizes and alarms.
+//!
 //! ```text
 //! start   peers served -> attributes published, a leader known -> clients served
-//! end     leadership handed over -> connections drained -> member stopped
+//! end     leadership handed over -> open calls finished -> member stopped
 //! ```
 //!
 //! [`embed`](crate::embed) opens the member and runs this on a thread. `process` adds what only a
-//! program may do.
+//! standalone program may do, such as handling signals.
 //!
 //! Invariants
 //! - No client is served before this member's attributes are committed and it knows a leader.
@@ -71,7 +74,7 @@ pub use crate::member::{Ended, Member};
 const TRANSFER_MAX: Duration = Duration::from_millis(500);
 /// Timeout for open connections to finish.
 const DRAIN_MAX: Duration = Duration::from_millis(400);
-/// Interval of polling the view until it has members.
+/// Interval of polling the facts until they list any members.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Interval at which the transport gets the list of members.
 const MEMBERS_INTERVAL: Duration = Duration::from_millis(200);
@@ -196,7 +199,7 @@ impl<'a> MemberServer<'a> {
         if how != Some(StopMode::Abrupt) {
             connections.drain(DRAIN_MAX).await;
         }
-        // It may hold references to what `stop` closes.
+        // The future `ended` may hold references to what `stop` closes.
         drop(ended);
         stop();
         end
@@ -242,7 +245,7 @@ impl<'a> MemberServer<'a> {
             connections.accept(bound, metrics.clone(), self.io_threads)
         });
         let clients_served = async {
-            settled(core).await;
+            wait_until_ready(core).await;
             if let Some(early) = self.early {
                 early.pages.is_serving.store(true, Ordering::Release);
                 early.client.hand_over(&client);
@@ -349,28 +352,29 @@ fn own_hosts(settings: &Settings) -> Hosts {
 
 /// Waits until this member's attributes are committed, the cluster has a version, and there is a
 /// leader. After a restart the first two hold at once. Without a leader, watches would be refused.
-async fn settled(core: &CoreHandle) {
-    let is_settled = |facts: &Facts| {
+async fn wait_until_ready(core: &CoreHandle) {
+    let is_ready = |facts: &Facts| {
         facts.is_published && !facts.cluster_version.is_empty() && facts.role.leader.is_some()
     };
-    core.until(is_settled).await;
+    core.until(is_ready).await;
     // After a crash, the newest entries are applied again. A read waits for them, so that no client
-    // sees older data than before. If it is refused, so are the reads of clients.
+    // sees older data than before. If this read fails, the reads of clients fail too.
     let _ = core.read().await;
 }
 
-/// Updates the transport's list of members from the newest view.
+/// Updates the transport's list of members from the newest facts.
 async fn follow_members(core: &CoreHandle, peers: &Peers) {
     let mut known = Arc::from([]);
-    let mut gone = Arc::from([]);
+    let mut known_removed = Arc::from([]);
     loop {
         let (members, removed) =
             core.with_facts(|facts| (facts.members.clone(), facts.removed.clone()));
-        if removed != gone {
-            gone = removed;
-            peers.set_removed(&gone);
+        if removed != known_removed {
+            known_removed = removed;
+            peers.set_removed(&known_removed);
         }
-        // Before the first entry is applied, the view has no members, but the transport has some.
+        // Before the first entry is applied, the facts list no members. Keep those that the
+        // transport already has.
         if !members.is_empty() && members != known {
             audit_members(core, &known, &members);
             known = members;
@@ -389,9 +393,11 @@ async fn follow_members(core: &CoreHandle, peers: &Peers) {
     }
 }
 
-/// Sends the clients of a retired member to the others, while it can still finish their calls.
+/// Waits until this member is retired, which marks it for removal from a cluster with `--join`.
+/// Then sends its clients to the other members, while it can still finish their calls.
 async fn follow_retirement(core: &CoreHandle, connections: &Connections) {
-    // A start applies old entries again, so only a read shows the present roster.
+    // A start applies old entries again, so the facts may show an outdated retirement. A
+    // linearizable read brings them up to date.
     let is_leaving = || core.with_facts(Facts::is_leaving);
     while !(is_leaving() && core.read().await.is_ok() && is_leaving()) {
         tokio::time::sleep(MEMBERS_INTERVAL).await;
@@ -437,11 +443,11 @@ async fn hand_over(core: &CoreHandle, election_timeout: Duration) {
     );
     let since = Instant::now();
     core.transfer_leadership(None);
-    let given = core.until(|facts| !facts.role.is_leader);
+    let transferred = core.until(|facts| !facts.role.is_leader);
     // Raft itself gives a transfer up after an election timeout.
     let is_patient = crate::test_points::is_set("patient-handover");
     let within = if is_patient { election_timeout } else { TRANSFER_MAX };
-    match tokio::time::timeout(within, given).await {
+    match tokio::time::timeout(within, transferred).await {
         Ok(()) => info!(
             "local-member-id" = %own, "old-leader-member-id" = %before,
             "new-leader-member-id" = %leader(), took = show_duration(since.elapsed()),

@@ -94,12 +94,14 @@ impl Keyrings {
         })
     }
 
-    /// Keeps the metric of the certificates' expiry current, and with it the certificates.
+    /// Keeps the metrics of the certificates' expiry current. Reading the expiry also reloads
+    /// certificates that have changed.
     pub(crate) async fn report_expiry(self, metrics: Arc<Metrics>) {
         crate::background::keep_task_running("certificates", || self.follow_expiry(&metrics)).await;
     }
 
     async fn follow_expiry(&self, metrics: &Metrics) {
+        // The loop ends after a pass that finds no certificate.
         let mut has_any = true;
         while std::mem::take(&mut has_any) {
             let client = self.client.iter().map(|keyring| ("client", keyring));

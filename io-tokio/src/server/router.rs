@@ -89,10 +89,11 @@ impl<G: Grpc, P: HttpResponder> Router for Port<G, P> {
 }
 
 impl<G, P: HttpResponder> Port<G, P> {
-    /// The answers are boxed, so that a request takes only the memory of its own.
+    /// Passes a request to the service for its path. Each service's future is boxed, so that this
+    /// future is not as large as the largest of them.
     async fn route(&self, mut request: Request<Incoming>) -> Response<Body> {
         if let Some(page) = redirection(&request) {
-            // A client that still sends its body would not see the answer.
+            // Read the body first: a client that is still sending it would not see the answer.
             let mut body = request.into_body();
             let discarding = async { while let Some(Ok(_)) = body.frame().await {} };
             let _ = tokio::time::timeout(SILENCE_MAX, discarding).await;

@@ -1,13 +1,14 @@
-//! The certificate authorities that follow from a secret, and the certificates that they issue.
+//! The certificate authorities that are derived from the secret in `--secret-file`, and the
+//! certificates that they issue.
 //!
 //! ```text
 //! secret --HKDF-SHA256--> P-256 key "members" --> certificates between members
 //!                     '-> P-256 key "clients" --> those of clients, and of the client port
 //! ```
 //!
-//! A key is the first output that is a valid scalar, as in FIPS 186-5 A.2.2. Every certificate has
-//! a random key of its own. All are valid from 1970 on, because the clocks of new machines are
-//! often wrong, and the authorities never expire.
+//! An authority's key is the first HKDF output that is a valid scalar, as in FIPS 186-5 A.2.2.
+//! Every certificate has a random key of its own. All are valid from 1970 on, because the clocks of
+//! new machines are often wrong, and the authorities never expire.
 
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ pub(crate) enum Holder {
 pub(crate) struct Derived {
     pub(crate) secret: Source,
     pub(crate) holder: Holder,
-    /// It is renewed after half of this time.
+    /// The certificate's validity. It is renewed after half of this time.
     pub(crate) lifetime: Duration,
 }
 
@@ -69,7 +70,8 @@ impl Authority {
     pub(super) fn derive(secret: &Secret, scope: Scope) -> Result<Self, String> {
         let label = if scope == Scope::Members { "members" } else { "clients" };
         let key = derive_key(secret, label).ok_or("cannot derive a key from the secret")?;
-        let mut params = named(&format!("Quorate {label} {}", fingerprint(secret)), Vec::new())?;
+        let mut params =
+            base_params(&format!("Quorate {label} {}", fingerprint(secret)), Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         CertifiedIssuer::self_signed(params, key).map(Self).map_err(cannot_issue)
@@ -94,7 +96,7 @@ impl Authority {
             Holder::Tool => ("root", Vec::new(), vec![ClientAuth]),
             Holder::User(user) => (user.as_str(), Vec::new(), vec![ClientAuth]),
         };
-        let mut params = named(name, hosts)?;
+        let mut params = base_params(name, hosts)?;
         if !matches!(holder, Holder::User(_)) {
             params.distinguished_name.push(DnType::OrganizationalUnitName, SELF_RENEWING);
         }
@@ -115,7 +117,8 @@ fn derive_key(secret: &Secret, label: &str) -> Option<KeyPair> {
         let mut scalar = [0; 32];
         let info = [label.as_bytes(), &[counter]];
         extracted.expand(&info, HKDF_SHA256).ok()?.fill(&mut scalar).ok()?;
-        // Only this type computes the public key of a scalar. It signs nothing.
+        // The ECDH key type is used only because it can compute the public key of a scalar. The key
+        // is converted to a signing key below.
         PrivateKey::from_private_key(&ECDH_P256, &scalar).ok()
     })?;
     let pkcs8: Pkcs8V1Der<'_> = key.as_der().ok()?;
@@ -123,7 +126,7 @@ fn derive_key(secret: &Secret, label: &str) -> Option<KeyPair> {
 }
 
 /// The parameters of a certificate that is always valid.
-fn named(common_name: &str, hosts: Vec<String>) -> Result<CertificateParams, String> {
+fn base_params(common_name: &str, hosts: Vec<String>) -> Result<CertificateParams, String> {
     let mut params = CertificateParams::new(hosts).map_err(cannot_issue)?;
     params.distinguished_name = DistinguishedName::new();
     match common_name {

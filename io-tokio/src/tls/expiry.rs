@@ -12,12 +12,13 @@ use super::authority::SELF_RENEWING;
 
 /// Time for which the certificate of a closed connection counts, since its client may come again.
 const REMEMBERED: Duration = Duration::from_secs(3_600);
-/// Time before its end from which the log names a client's certificate.
-const NEAR: Duration = Duration::from_secs(30 * 86_400);
-/// Number of the earliest times that are kept.
+/// A client's certificate that expires within this time is logged.
+const EXPIRY_NOTICE: Duration = Duration::from_secs(30 * 86_400);
+/// Most expiry times that are kept. The latest ones are dropped first.
 const TIMES_MAX: usize = 64;
 
-/// The earliest end of these certificates. One that has a renewal among them does not count.
+/// The earliest expiry of these certificates. Of several with the same subject only the latest
+/// counts, because it renews the others.
 pub(super) fn earliest<'a>(certs: impl IntoIterator<Item = &'a CertificateDer<'a>>) -> Option<i64> {
     let mut ends = BTreeMap::new();
     for (_, cert) in certs.into_iter().filter_map(|der| X509Certificate::from_der(der).ok()) {
@@ -43,7 +44,7 @@ impl ClientExpiries {
             return None;
         }
         let end = cert.validity().not_after.timestamp();
-        let is_near = cert.validity().time_to_expiration().is_some_and(|left| left < NEAR);
+        let is_near = cert.validity().time_to_expiration().is_some_and(|left| left < EXPIRY_NOTICE);
         if is_near && !self.by_expiry.contains_key(&end) && self.by_expiry.len() < TIMES_MAX {
             let subject = cert.subject().to_string();
             let until = cert.validity().not_after;

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use tokio_rustls::rustls::{CertificateError, OtherError};
 use x509_parser::prelude::{ParsedExtension, X509Certificate, X509Extension, X509Version};
 
-/// Checks an issuer with so many intermediate certificates between it and the leaf.
+/// Checks that `cert` may issue certificates. `intermediates` is the number of certificates between
+/// it and the leaf.
 pub(super) fn check_issuer(
     cert: &X509Certificate<'_>,
     intermediates: usize,
@@ -19,7 +20,8 @@ pub(super) fn check_issuer(
     let constraints = cert.basic_constraints().map_err(|_| CertificateError::BadEncoding)?;
     let constraints = constraints.map(|extension| extension.value);
     let usage = cert.key_usage().map_err(|_| CertificateError::BadEncoding)?;
-    // Older versions have no extensions, and cannot say what they are.
+    // Certificates before X.509 v3 have no extensions, so they cannot be marked as a CA. Go accepts
+    // them as issuers.
     let is_authority = constraints.map_or(cert.version() != X509Version::V3, |it| it.ca);
     let may_sign = usage.is_none_or(|it| it.value.flags == 0 || it.value.key_cert_sign());
     if !is_authority || !may_sign {

@@ -42,13 +42,13 @@ pub struct Keyring {
     security: Security,
     derived: Option<Derived>,
     client_expiries: Mutex<ClientExpiries>,
-    /// Whether `seen` has an error. That is locked while files are read.
+    /// A copy of whether `seen` has an error, because `seen` is locked while files are read.
     has_error: AtomicBool,
     current: ArcSwap<Material>,
     /// When the last check began; locked during a check.
     checked_at: tokio::sync::Mutex<Instant>,
     /// When the last check ended.
-    known_at: ArcSwap<Instant>,
+    check_ended_at: ArcSwap<Instant>,
     seen: Mutex<FileStates>,
     /// Whether the files are never checked again.
     is_kept: bool,
@@ -67,7 +67,7 @@ struct FileStates {
 /// Identifies a version of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FileStamp {
-    place: (u64, u64),
+    inode: (u64, u64),
     size: u64,
     modified: (i64, i64),
     changed: (i64, i64),
@@ -77,7 +77,7 @@ impl FileStamp {
     fn of(source: &Source) -> Option<Self> {
         let found = fs::metadata(&source.path).ok()?;
         Some(Self {
-            place: (found.dev(), found.ino()),
+            inode: (found.dev(), found.ino()),
             size: found.size(),
             modified: (found.mtime(), found.mtime_nsec()),
             changed: (found.ctime(), found.ctime_nsec()),
@@ -139,7 +139,7 @@ impl Keyring {
             what,
             current: ArcSwap::from_pointee(material),
             checked_at: tokio::sync::Mutex::new(Instant::now()),
-            known_at: ArcSwap::from_pointee(Instant::now()),
+            check_ended_at: ArcSwap::from_pointee(Instant::now()),
             seen: Mutex::new(FileStates { stamps, are_at_rest, contents, last_error: None }),
             security,
             derived,
@@ -160,8 +160,8 @@ impl Keyring {
         &self.security
     }
 
-    /// Returns the current settings. Files are checked on another thread, since this one serves
-    /// others.
+    /// Returns the current settings. Files are checked on another thread, so that the connections
+    /// on this thread do not wait for a disk.
     pub async fn fresh(self: &Arc<Self>) -> Arc<Material> {
         match self.checked_at.try_lock() {
             _ if self.is_kept => {}
@@ -174,10 +174,10 @@ impl Keyring {
                     keyring.renew();
                 })
                 .await;
-                self.known_at.store(Arc::new(Instant::now()));
+                self.check_ended_at.store(Arc::new(Instant::now()));
             }
             Ok(_) => {}
-            Err(_) if self.known_at.load().elapsed() > AGE_MAX => {
+            Err(_) if self.check_ended_at.load().elapsed() > AGE_MAX => {
                 // The lock is free when the check has ended.
                 let _ = tokio::time::timeout(AGE_MAX, self.checked_at.lock()).await;
             }
@@ -212,7 +212,7 @@ impl Keyring {
         self.client_expiries.lock().note(leaf)
     }
 
-    /// When the first certificate of each kind expires, in seconds since 1970.
+    /// Returns the earliest expiry among the certificates of each kind, in seconds since 1970.
     pub(crate) async fn ends(self: &Arc<Self>) -> [(&'static str, Option<i64>); 3] {
         let [own, authority] = self.fresh().await.ends;
         [("own", own), ("authority", authority), ("client", self.client_expiries.lock().earliest())]

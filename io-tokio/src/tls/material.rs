@@ -66,9 +66,10 @@ pub struct Material {
     pub client: Arc<ClientConfig>,
     /// Warnings for the operator.
     pub(super) remarks: Vec<String>,
-    /// When the first of its own certificates expires, and the first of the trusted ones.
+    /// The earliest expiry of this side's own certificates, and of the trusted ones, in seconds
+    /// since 1970.
     pub(super) ends: [Option<i64>; 2],
-    /// Set if its certificate comes from a secret.
+    /// Set if this side's certificate is issued from the secret in `--secret-file`.
     pub(super) issued: Option<IssuedCertificate>,
 }
 
@@ -107,21 +108,23 @@ impl Material {
         contents: &Contents,
     ) -> Result<Self, String> {
         let all = sources(security, derived);
-        let held = |source: &Source| {
+        let content_of = |source: &Source| {
             let found = all.iter().position(|one| *one == source);
             found.and_then(|at| contents.get(at)).map_or(&[][..], Vec::as_slice)
         };
         let provider = security.protocol.provider();
-        let load = |pair: &Pair| load_pair(pair, held(&pair.cert), held(&pair.key), &provider);
+        let load =
+            |pair: &Pair| load_pair(pair, content_of(&pair.cert), content_of(&pair.key), &provider);
         let own = security.pair.as_ref().map(load).transpose()?;
         let issued = derived
-            .map(|it| IssuedCertificate::new(it, held(&it.secret), &provider))
+            .map(|it| IssuedCertificate::new(it, content_of(&it.secret), &provider))
             .transpose()?;
         let own = own.or_else(|| Some(issued.as_ref()?.pair.clone()));
         let shown = security.client_pair.as_ref().map(load).transpose()?.or_else(|| own.clone());
         let pairs = [(&security.pair, &own), (&security.client_pair, &shown)];
-        let mut remarks = pairs.into_iter().filter_map(remark_on_time).collect();
-        let verifier = build_verifier(security, issued.as_ref(), &held, &provider, &mut remarks);
+        let mut remarks = pairs.into_iter().filter_map(validity_warning).collect();
+        let verifier =
+            build_verifier(security, issued.as_ref(), &content_of, &provider, &mut remarks);
         let verifier = Arc::new(verifier?);
         let ends = [
             own.iter().chain(&shown).filter_map(|it| expiry::earliest(&it.cert)).min(),
@@ -201,7 +204,7 @@ fn load_pair(
 }
 
 /// Warns of a certificate outside its validity, since others may not say why they refuse it.
-fn remark_on_time((pair, loaded): (&Option<Pair>, &Option<Arc<CertifiedKey>>)) -> Option<String> {
+fn validity_warning((pair, loaded): (&Option<Pair>, &Option<Arc<CertifiedKey>>)) -> Option<String> {
     let pair = pair.as_ref()?;
     let loaded = loaded.as_ref()?;
     let (_, cert) = X509Certificate::from_der(loaded.cert.first()?).ok()?;
@@ -221,6 +224,7 @@ fn certificates(source: &Source, bytes: &[u8]) -> Result<Vec<CertificateDer<'sta
     let found: Result<Vec<_>, pem::Error> = CertificateDer::pem_slice_iter(bytes).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
+        // 0x30 is the tag of an ASN.1 SEQUENCE, with which DER begins.
         Ok(_) if bytes.starts_with(&[0x30]) => Err(format!(
             "{source} is DER, not PEM; convert it: openssl x509 -inform der -in {path} -out ..."
         )),
@@ -249,12 +253,12 @@ fn private_key(source: &Source, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, 
 fn build_verifier<'a>(
     security: &Security,
     issued: Option<&IssuedCertificate>,
-    held: &impl Fn(&Source) -> &'a [u8],
+    content_of: &impl Fn(&Source) -> &'a [u8],
     provider: &CryptoProvider,
     remarks: &mut Vec<String>,
 ) -> Result<Verifier, String> {
     let certs = match &security.trusted_ca {
-        Some(source) => certificates(source, held(source))?,
+        Some(source) => certificates(source, content_of(source))?,
         None => Vec::new(),
     };
     let mut trusted = TrustedCertificates::empty();
@@ -265,7 +269,7 @@ fn build_verifier<'a>(
         })?;
     }
     let revoked = match &security.crl {
-        Some(source) => revoked(source, held(source), remarks)?,
+        Some(source) => revoked(source, content_of(source), remarks)?,
         None => BTreeSet::new(),
     };
     Ok(Verifier {

@@ -9,8 +9,8 @@
 //! With a secret file (`secret`), a process issues its own certificate instead (`authority`).
 //!
 //! Invariants
-//! - A handshake uses what the files held at most [`LOOK_INTERVAL`] before, or a second if they are
-//!   being read: certificates, keys, authorities and revocation lists alike. Open connections stay
+//! - A handshake uses certificates, keys, authorities and revocation lists that were read at most
+//!   [`LOOK_INTERVAL`] ago, or a second ago while a reload is in progress. Open connections stay
 //!   open.
 //! - Changed files that cannot be used have no effect but an error in the log; the previous ones
 //!   stay in use.

@@ -71,15 +71,18 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     <[u8; 16]>::try_from(bytes).ok().map(|sixteen| IpAddr::from(sixteen).to_canonical())
 }
 
-/// Checks that a certificate with host names comes from one of these hosts; the error is the
-/// reason. The check may ask a DNS server, and blocks until that answers.
+/// Checks that the address `from` belongs to one of the hosts that the certificate names. A
+/// certificate that names no host passes. The check may ask a DNS server, and blocks until that
+/// answers.
 pub fn check_address(cert: &CertificateDer<'_>, from: IpAddr) -> Result<(), String> {
     let from = from.to_canonical();
     let hosts = Hosts::of(cert);
     if hosts == Hosts::default() || hosts.addresses.contains(&from) {
         return Ok(());
     }
-    if hosts.names.iter().any(|name| is_at(name, from)) || is_called(from, &hosts.names) {
+    if hosts.names.iter().any(|name| resolves_to(name, from))
+        || reverse_lookup_matches(from, &hosts.names)
+    {
         return Ok(());
     }
     let addresses: Vec<String> = hosts.addresses.iter().map(IpAddr::to_string).collect();
@@ -91,17 +94,17 @@ pub fn check_address(cert: &CertificateDer<'_>, from: IpAddr) -> Result<(), Stri
     ))
 }
 
-fn is_at(name: &str, address: IpAddr) -> bool {
+fn resolves_to(name: &str, address: IpAddr) -> bool {
     let found = resolver::look_up(name, 0);
     !name.starts_with("*.") && found.is_ok_and(|all| all.iter().any(|one| one.ip() == address))
 }
 
 /// Whether a reverse lookup of the address gives one of the names, which may be wildcards.
-fn is_called(address: IpAddr, names: &[String]) -> bool {
-    let Ok(called) = dns_lookup::lookup_addr(&address) else { return false };
-    let called = called.trim_end_matches('.');
+fn reverse_lookup_matches(address: IpAddr, names: &[String]) -> bool {
+    let Ok(reverse_name) = dns_lookup::lookup_addr(&address) else { return false };
+    let reverse_name = reverse_name.trim_end_matches('.');
     names.iter().any(|name| match name.strip_prefix('*') {
-        Some(end) if end.starts_with('.') => called.ends_with(end),
-        _ => called == name,
+        Some(end) if end.starts_with('.') => reverse_name.ends_with(end),
+        _ => reverse_name == name,
     })
 }

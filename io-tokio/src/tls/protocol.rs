@@ -66,7 +66,7 @@ const SUITES: [(&str, CipherSuite); 11] = [
 ];
 
 /// Suites of Go that rustls does not support: CBC, RC4, 3DES, and RSA key exchange.
-const UNSPOKEN: [&str; 16] = [
+const UNSUPPORTED: [&str; 16] = [
     "TLS_RSA_WITH_RC4_128_SHA",
     "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
     "TLS_RSA_WITH_AES_128_CBC_SHA",
@@ -101,15 +101,15 @@ impl Protocol {
     /// not supported here. The error is an unknown name.
     pub fn parse_suites(names: &str) -> Result<(Vec<CipherSuite>, Vec<&'static str>), &str> {
         let mut suites = Vec::new();
-        let mut unspoken = Vec::new();
+        let mut unsupported = Vec::new();
         for name in names.split(',').map(str::trim).filter(|name| !name.is_empty()) {
             if let Some((_, suite)) = SUITES.iter().find(|(known, _)| *known == name) {
                 suites.push(*suite);
             } else {
-                unspoken.push(*UNSPOKEN.iter().find(|known| **known == name).ok_or(name)?);
+                unsupported.push(*UNSUPPORTED.iter().find(|known| **known == name).ok_or(name)?);
             }
         }
-        Ok((suites, unspoken))
+        Ok((suites, unsupported))
     }
 
     /// Whether TLS 1.2 is allowed and has a cipher suite left.

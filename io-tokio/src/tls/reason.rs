@@ -48,14 +48,14 @@ pub(crate) fn is_plain_text(error: &io::Error) -> bool {
 
 const OTHER_SECRET: &str = "has another secret";
 
-/// Whether [`of_secret`] has found another secret. The released error of a dialer holds only the
-/// explanation, so the module that words it also recognises it.
+/// Whether [`of_secret`] has found another secret. `DialError` is a released type that holds only
+/// the text, so callers need this function to recognise the cause.
 #[cfg(feature = "internal")]
 pub(crate) fn blames_other_secret(explanation: &str) -> bool {
     explanation.contains(OTHER_SECRET)
 }
 
-/// Describes the failures that have another remedy if this side has a secret.
+/// Describes the failures whose remedy is different if this side uses `--secret-file`.
 pub(super) fn of_secret(
     error: &io::Error,
     derived: &Derived,

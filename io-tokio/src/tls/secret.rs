@@ -6,8 +6,9 @@
 //!                                                         that is only trusted; later `previous`
 //! ```
 //!
-//! Anybody who connects gets a certificate, and can test guesses of the secret against it. The
-//! checksum therefore keeps passwords out, as well as copies with a mistake.
+//! Anybody who connects gets a certificate, and can test guesses of the secret against it. So the
+//! secret must be random: the checksum rejects a password chosen by hand, as well as a mistyped
+//! copy.
 
 use std::fmt::{self, Write as _};
 use std::time::Duration;
@@ -104,7 +105,8 @@ impl SecretFile {
         self.previous.take().map(drop).ok_or_else(|| none.to_owned())
     }
 
-    /// Issues a certificate for that user. During a change of the secret, it outlasts the change.
+    /// Issues a certificate for that user. If a next secret was added, that one signs, so the
+    /// certificate stays valid after the change.
     pub fn issue(&self, user: &str, lifetime: Duration) -> Result<IssuedFiles, String> {
         let newest = Authority::derive(&self.next.unwrap_or(self.current), Scope::Clients)?;
         let (cert, key) = newest.issue(&Holder::User(user.to_owned()), lifetime)?;
@@ -145,7 +147,7 @@ fn random() -> Result<Secret, String> {
     Ok(secret)
 }
 
-/// Names a secret in public, and is its checksum.
+/// A short hash that identifies a secret without revealing it. It is also the checksum in the file.
 pub(super) fn fingerprint(secret: &Secret) -> String {
     hex(&Sha256::new().chain_update(FORMAT).chain_update(secret).finalize()[..4])
 }

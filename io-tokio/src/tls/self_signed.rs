@@ -55,12 +55,13 @@ impl SelfMade {
         let not_after = params.not_after;
         let cert = params.self_signed(&key)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        // The pair counts once both files exist, so the old key goes first, and the new one last.
+        // The pair counts once both files exist, so the old key is removed first and the new key is
+        // written last. A crash cannot leave a certificate with the wrong key.
         if is_there(key_path) {
             fs::remove_file(key_path)?;
         }
-        write_whole(cert_path, &cert.pem(), 0o666)?;
-        write_whole(key_path, &key.serialize_pem(), 0o600)?;
+        write_atomically(cert_path, &cert.pem(), 0o666)?;
+        write_atomically(key_path, &key.serialize_pem(), 0o600)?;
         warn!(
             "certificate-validity-bound-not-after" = %not_after,
             "automatically generate certificates"
@@ -84,7 +85,7 @@ impl SelfMade {
     }
 }
 
-fn write_whole(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+fn write_atomically(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     let draft = path.with_extension("part");
     let mut options = OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(mode).open(&draft)?;

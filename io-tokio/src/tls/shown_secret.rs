@@ -1,6 +1,10 @@
 //! Remembers which secret has issued a server's certificate, to explain a failed handshake.
 //!
-//! An error of rustls cannot carry that without changing the alert that the server gets.
+//! With `--secret-file`, certificate authorities are derived from a shared secret, and the name of
+//! each authority contains that secret's fingerprint.
+//!
+//! A task-local variable holds the fingerprint, because an error of rustls cannot carry it without
+//! changing the alert that the server gets.
 
 use std::cell::Cell;
 
@@ -11,18 +15,19 @@ tokio::task_local! {
     static FINGERPRINT: Cell<Option<u32>>;
 }
 
-/// Runs a handshake and the explanation of its failure.
+/// Runs `handshake` with the task-local variable in scope. The future must also format its error,
+/// since `fingerprint` works only inside it.
 pub(crate) async fn with_shown_secret<T>(handshake: impl Future<Output = T>) -> T {
     FINGERPRINT.scope(Cell::new(None), handshake).await
 }
 
 /// Notes a certificate that was refused.
 pub(super) fn note(leaf: &CertificateDer<'_>) {
-    // Other handshakes are explained without it.
+    // Outside `with_shown_secret` this fails, and the error text names no fingerprint.
     let _ = FINGERPRINT.try_with(|shown| shown.set(parse_fingerprint(leaf)));
 }
 
-/// The fingerprint that the refused certificate claims. Nothing proves it.
+/// The fingerprint that the refused certificate claims. The claim is not verified.
 pub(super) fn fingerprint() -> Option<String> {
     FINGERPRINT.try_with(Cell::get).ok()?.map(|number| format!("{number:08x}"))
 }

@@ -39,7 +39,7 @@ use super::issuer::{check_extensions, check_issuer};
 use super::names::{common_name, serial_of};
 
 /// The certificate cannot be decoded.
-const BAD: CertificateError = CertificateError::BadEncoding;
+const BAD_ENCODING: CertificateError = CertificateError::BadEncoding;
 
 /// The purpose of a certificate in a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,7 +91,7 @@ impl ExtendedKeyUsageValidator for Purpose {
 #[derive(Debug)]
 pub(super) struct TrustedCertificates {
     pub(super) certs: Vec<CertificateDer<'static>>,
-    /// The same as anchors, in the same order.
+    /// The same certificates as webpki's trust anchors, in the same order.
     roots: RootCertStore,
 }
 
@@ -110,8 +110,9 @@ impl TrustedCertificates {
         self.roots.subjects()
     }
 
-    /// Checks what webpki leaves out of a path. Several certificates may stand behind its anchor,
-    /// such as an expired one and its renewal; one that passes is enough.
+    /// Applies the checks that webpki omits to a certificate path. Several trusted certificates may
+    /// match the path's trust anchor, such as an expired one and its renewal; one that passes is
+    /// enough.
     fn check_path(
         &self,
         path: &VerifiedPath<'_>,
@@ -139,9 +140,10 @@ impl TrustedCertificates {
 pub(super) struct Verifier {
     /// Whether every certificate is accepted.
     pub(super) is_blind: bool,
-    /// Whether a server's certificate must name its host. With a secret, the issuer proves enough.
+    /// Whether a server's certificate must name its host. With `--secret-file` it need not, because
+    /// only holders of the secret can issue a trusted certificate.
     pub(super) checks_host: bool,
-    /// `None` for the system's.
+    /// The trusted certificates; `None` for those of the operating system.
     pub(super) trusted: Option<TrustedCertificates>,
     pub(super) hints: Vec<DistinguishedName>,
     /// Revoked serial numbers, without leading zeros.
@@ -223,7 +225,7 @@ impl Verifier {
 }
 
 fn parse(cert: &[u8]) -> Result<X509Certificate<'_>, CertificateError> {
-    X509Certificate::from_der(cert).map(|(_, cert)| cert).map_err(|_| BAD)
+    X509Certificate::from_der(cert).map(|(_, cert)| cert).map_err(|_| BAD_ENCODING)
 }
 
 /// Checks a certificate that is itself trusted, and so needs no chain.
@@ -234,7 +236,7 @@ fn check_trusted(
 ) -> Result<(), CertificateError> {
     check_extensions(cert)?;
     check_time(cert, now)?;
-    let usage = cert.extended_key_usage().map_err(|_| BAD)?;
+    let usage = cert.extended_key_usage().map_err(|_| BAD_ENCODING)?;
     let fits = usage.is_none_or(|usage| {
         let usage = usage.value;
         usage.any
@@ -248,7 +250,7 @@ fn check_trusted(
 
 fn check_time(cert: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
     let seconds = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-    let now = ASN1Time::from_timestamp(seconds).map_err(|_| BAD)?;
+    let now = ASN1Time::from_timestamp(seconds).map_err(|_| BAD_ENCODING)?;
     let not_before = cert.validity().not_before;
     let not_after = cert.validity().not_after;
     if now < not_before {
@@ -303,7 +305,7 @@ fn refusal(error: webpki::Error) -> Error {
     refusal.into()
 }
 
-/// Both sides check alike that the other has the key of its certificate.
+/// The methods that verify handshake signatures, which are the same for clients and servers.
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(

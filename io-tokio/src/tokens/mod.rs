@@ -110,6 +110,7 @@ impl Signed {
         found.ok_or(Refusal::InvalidAuthToken)
     }
 
+    /// Reloads the keys if the contents of their files have changed.
     fn look_at_files(&self) {
         let loaded = match Files::read(&self.options) {
             Ok(files) if *self.keys.load().files() == files => return,

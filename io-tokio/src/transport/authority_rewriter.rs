@@ -1,5 +1,8 @@
 //! Accepts requests whose `:authority` is not a host and a port.
 //!
+//! A frame header has 9 bytes: the length (0 to 2), the type (3), the flags (4) and the stream (5
+//! to 8).
+//!
 //! Clients send whole URLs, lists of addresses, paths of sockets, notes in brackets, or nothing
 //! there. Go's servers accept that, but the HTTP/2 library here resets the stream. So header blocks
 //! are collected as they are read, and passed on with a valid authority (`header_block.rs`).
@@ -41,7 +44,8 @@ const PROTOCOL_ERROR: [u8; FRAME_HEAD_BYTES] = [0, 0, 0, CONTINUATION, END_HEADE
 /// Rewrites invalid authorities in the bytes read from a connection.
 #[derive(Debug)]
 pub(super) struct AuthorityRewriter {
-    /// Bytes that pass before the next frame; `None` if all that follows does.
+    /// Bytes that pass unchanged before the next frame header. `None` after a protocol error: from
+    /// then on, all bytes pass unchanged.
     ahead: Option<usize>,
     /// An incomplete frame header or block.
     held: Vec<u8>,
@@ -50,11 +54,11 @@ pub(super) struct AuthorityRewriter {
     table: HeaderTable,
 }
 
-/// What becomes of the next bytes.
+/// What to do with the next bytes.
 enum Step {
-    /// So many pass unchanged.
+    /// This number of bytes passes unchanged.
     Pass(usize),
-    /// So many are replaced by these.
+    /// This number of bytes is replaced by the given frames.
     Replace(usize, Vec<u8>),
 }
 
@@ -67,8 +71,8 @@ impl Default for AuthorityRewriter {
 }
 
 impl AuthorityRewriter {
-    /// Takes bytes that were read. Returns how many at their beginning pass as they are, and
-    /// appends those that are to follow them to `ready`.
+    /// Filters the bytes in `read`. Returns the length of the prefix of `read` that passes
+    /// unchanged, and appends the output that follows this prefix to `ready`.
     pub(super) fn filter(&mut self, read: &[u8], ready: &mut BytesMut) -> usize {
         let mut held = mem::take(&mut self.held);
         let is_in_place = held.is_empty();
@@ -76,26 +80,26 @@ impl AuthorityRewriter {
             held.extend_from_slice(read);
         }
         let bytes = if is_in_place { read } else { &held[..] };
-        let mut at = 0;
+        let mut offset = 0;
         let mut kept = 0;
-        while at < bytes.len() {
-            match self.step(&bytes[at..]) {
+        while offset < bytes.len() {
+            match self.step(&bytes[offset..]) {
                 None => break,
-                Some(Step::Pass(length)) if is_in_place && kept == at => {
-                    at += length;
-                    kept = at;
+                Some(Step::Pass(length)) if is_in_place && kept == offset => {
+                    offset += length;
+                    kept = offset;
                 }
                 Some(Step::Pass(length)) => {
-                    ready.extend_from_slice(&bytes[at..][..length]);
-                    at += length;
+                    ready.extend_from_slice(&bytes[offset..][..length]);
+                    offset += length;
                 }
                 Some(Step::Replace(length, frames)) => {
                     ready.extend_from_slice(&frames);
-                    at += length;
+                    offset += length;
                 }
             }
         }
-        self.held = if is_in_place || at > 0 { bytes[at..].to_vec() } else { held };
+        self.held = if is_in_place || offset > 0 { bytes[offset..].to_vec() } else { held };
         kept
     }
 
@@ -145,8 +149,8 @@ impl AuthorityRewriter {
             payload = &padded[..padded.len().checked_sub(usize::from(*padding))?];
         }
         let priority_bytes = if flags & PRIORITY == 0 { 0 } else { PRIORITY_BYTES };
-        let (priority, begun) = payload.split_at_checked(priority_bytes)?;
-        let mut block = Cow::Borrowed(begun);
+        let (priority, first_fragment) = payload.split_at_checked(priority_bytes)?;
+        let mut block = Cow::Borrowed(first_fragment);
         while let Some(head) = rest.first_chunk() {
             let (frame, after) = rest.split_at(frame_bytes(head));
             block.to_mut().extend_from_slice(&frame[FRAME_HEAD_BYTES..]);
@@ -239,13 +243,13 @@ mod tests {
 
     #[test]
     fn malformed_and_endless_blocks_end_the_connection() {
-        let begun = frame(HEADERS, 0, INVALID);
+        let first_fragment = frame(HEADERS, 0, INVALID);
         for sent in [
             vec![frame(HEADERS, END_HEADERS, &INVALID[..5])],
             vec![frame(HEADERS, END_HEADERS | PADDED, b"\x02\x83")],
             vec![frame(HEADERS, END_HEADERS, &[0x83; FRAME_BYTES_MAX + 1])],
-            vec![begun.clone(), frame(DATA, 0, b"")],
-            vec![begun, frame(CONTINUATION, 0, b"").repeat(100_000)],
+            vec![first_fragment.clone(), frame(DATA, 0, b"")],
+            vec![first_fragment, frame(CONTINUATION, 0, b"").repeat(100_000)],
         ] {
             assert!(filtered(&sent, 4_096).starts_with(&PROTOCOL_ERROR));
         }

@@ -84,7 +84,8 @@ impl Bound {
 
 /// A source of incoming connections other than the system's sockets.
 pub trait ConnectionSource: Send + Sync {
-    /// The next connection, and its address. Cancelling the wait loses none.
+    /// Returns the next connection and its client's address. Cancelling the wait loses no
+    /// connection.
     fn next(&self) -> Accepted<'_>;
 }
 

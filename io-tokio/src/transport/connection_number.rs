@@ -11,7 +11,7 @@ use tokio::task::futures::TaskLocalFuture;
 pub struct ConnectionNumber(u64, Option<SocketAddr>);
 
 tokio::task_local! {
-    static HERE: ConnectionNumber;
+    static CURRENT: ConnectionNumber;
 }
 
 impl ConnectionNumber {
@@ -21,7 +21,8 @@ impl ConnectionNumber {
         Self(LAST.fetch_add(1, Ordering::Relaxed) + 1, None)
     }
 
-    /// Like `next`. A socket for both versions of IP shows an address of IPv4 as one of IPv6.
+    /// Like `next`, with the client's address. A dual-stack socket reports an IPv4 address as an
+    /// IPv4-mapped IPv6 one, which is converted back here.
     pub(super) fn next_from(address: Option<SocketAddr>) -> Self {
         Self(Self::next().0, address.map(|it| (it.ip().to_canonical(), it.port()).into()))
     }
@@ -30,22 +31,23 @@ impl ConnectionNumber {
         self.1
     }
 
-    /// The connection of the request that the current task answers; other calls share one number.
+    /// Returns the connection whose request the current task answers. Outside of a request, returns
+    /// the number 0.
     pub fn here() -> Self {
-        HERE.try_with(|number| *number).unwrap_or_default()
+        CURRENT.try_with(|number| *number).unwrap_or_default()
     }
 
     pub(crate) const fn get(self) -> u64 {
         self.0
     }
 
-    /// Begins a request of this connection, before it has a task.
+    /// Calls `begin` with `here` set to this connection, for a request that has no task yet.
     pub(super) fn enter<T>(self, begin: impl FnOnce() -> T) -> T {
-        HERE.sync_scope(self, begin)
+        CURRENT.sync_scope(self, begin)
     }
 
-    /// Answers a request of this connection.
+    /// Wraps a future so that `here` returns this connection while the future runs.
     pub fn scope<F: Future>(self, answering: F) -> TaskLocalFuture<Self, F> {
-        HERE.scope(self, answering)
+        CURRENT.scope(self, answering)
     }
 }

@@ -42,10 +42,10 @@ use super::tcp;
 use crate::address::{Address, Url};
 use crate::tls::{Keyring, explain, is_plain_text, with_shown_secret};
 
-/// Unread bytes on the way, for one response.
+/// HTTP/2 flow-control window of one response.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// Unread bytes on the way, for all responses of a connection. `grpc-proxy` has one connection for
-/// all its clients: 256 of them may stop reading before others wait.
+/// HTTP/2 flow-control window for all responses of a connection. `grpc-proxy` has one connection
+/// for all its clients: 256 of them may stop reading before others wait.
 const CONNECTION_WINDOW_BYTES: u32 = 256 << 20;
 
 const REFUSED: &str = "Connection refused (os error 111)";
@@ -61,7 +61,7 @@ pub struct Dialer {
     server_name: Option<String>,
     /// The address to connect to, in place of those of the URL's host.
     address: Option<Address>,
-    ways: Arc<dyn SocketSource>,
+    sockets: Arc<dyn SocketSource>,
 }
 
 /// Opens plain connections.
@@ -160,7 +160,7 @@ impl Dialer {
             timeout: DialTimeouts::default(),
             server_name: None,
             address: None,
-            ways: Arc::new(Sockets),
+            sockets: Arc::new(Sockets),
         }
     }
 
@@ -174,14 +174,14 @@ impl Dialer {
         self.timeout
     }
 
-    /// The fingerprints of its secret file; empty if it has none.
+    /// The fingerprints of the secrets in `--secret-file`; empty without that file.
     pub(crate) fn secret_fingerprints(&self) -> String {
         self.keyring.fingerprints().unwrap_or_default()
     }
 
     /// Replaces the system's sockets.
-    pub fn by(self, ways: Arc<dyn SocketSource>) -> Self {
-        Self { ways, ..self }
+    pub fn by(self, sockets: Arc<dyn SocketSource>) -> Self {
+        Self { sockets, ..self }
     }
 
     /// Requires certificates to name this host.
@@ -244,9 +244,9 @@ impl Dialer {
         wire: BoxedIo,
         begin: impl AsyncFnOnce(&Url, Http2Detector) -> Result<T, DialError>,
     ) -> Result<T, DialError> {
-        let (wire, heard) = Http2Detector::new(wire);
+        let (wire, detection) = Http2Detector::new(wire);
         let begun = begin(url, wire).await?;
-        match self.await_answer(heard).await? {
+        match self.await_answer(detection).await? {
             Ok(outcome) => outcome.map_err(DialError::Silent)?,
             Err(_) => {
                 let why = "the connection was closed before the server answered";
@@ -317,7 +317,7 @@ impl Dialer {
             DialError::Unreachable(format!("no connection within {connect:?}; {why}"))
         };
         let place = self.address.as_ref().unwrap_or(&url.place);
-        let io = timeout(connect, self.ways.dial(place)).await.map_err(late)?;
+        let io = timeout(connect, self.sockets.dial(place)).await.map_err(late)?;
         let io = io.map_err(|error| match error.kind() {
             io::ErrorKind::ConnectionRefused => DialError::Unreachable(REFUSED.to_owned()),
             _ => DialError::Unreachable(error.to_string()),
@@ -368,7 +368,7 @@ where
     B::Error: Into<StdError>,
 {
     let host = HeaderValue::from_str(&url.authority()).map_err(|error| error.to_string())?;
-    // A signature may cover the caller's own spelling.
+    // Keep a `Host` header that the caller has set, because a request signature may cover it.
     request.headers_mut().entry(header::HOST).or_insert(host);
     let describe = |error: hyper::Error| innermost(&error);
     let (mut sender, connection) =
@@ -377,8 +377,8 @@ where
     let answer = {
         let breaking = async {
             match connection.as_mut().await {
-                // The server closed it after its answer; otherwise the pending request fails
-                // by itself.
+                // The server closed the connection after its answer; otherwise the pending request
+                // fails by itself.
                 Ok(()) => std::future::pending().await,
                 Err(error) => describe(error),
             }

@@ -13,7 +13,7 @@ use crate::tls::explain;
 /// The type of the first frame that a server sends.
 const SETTINGS: u8 = 4;
 /// The position of the type in a frame.
-const KIND_AT: usize = 3;
+const FRAME_TYPE_OFFSET: usize = 3;
 
 const NO_HTTP2: &str = "the server does not speak HTTP/2: it may be a member of etcd that is \
                         stopping or starting, want an https URL or --secret-file, or be a proxy \
@@ -25,31 +25,32 @@ pub(crate) struct Http2Detector {
     /// Reports the result, once.
     sender: Option<oneshot::Sender<Result<(), String>>>,
     /// Bytes read so far.
-    count: usize,
+    bytes_read: usize,
 }
 
 impl Http2Detector {
     /// Returns the connection, and the receiver of the result.
     pub(super) fn new(wire: BoxedIo) -> (Self, oneshot::Receiver<Result<(), String>>) {
         let (sender, receiver) = oneshot::channel();
-        (Self { wire, sender: Some(sender), count: 0 }, receiver)
+        (Self { wire, sender: Some(sender), bytes_read: 0 }, receiver)
     }
 
-    /// Checks the first bytes as soon as there are enough: a server begins with its settings.
+    /// Checks the first bytes as soon as there are enough: an HTTP/2 server begins with a SETTINGS
+    /// frame. Returns `None` while more bytes are needed.
     fn check_first_bytes(
         &mut self,
         read: &io::Result<()>,
-        news: &[u8],
+        new_bytes: &[u8],
     ) -> Option<Result<(), String>> {
         match read {
             Err(error) => return Some(Err(explain(error))),
-            Ok(()) if news.is_empty() => {
+            Ok(()) if new_bytes.is_empty() => {
                 return Some(Err("EOF: the other side closed the connection".to_owned()));
             }
             Ok(()) => {}
         }
-        let kind = KIND_AT.checked_sub(self.count).and_then(|at| news.get(at));
-        self.count += news.len();
+        let kind = FRAME_TYPE_OFFSET.checked_sub(self.bytes_read).and_then(|at| new_bytes.get(at));
+        self.bytes_read += new_bytes.len();
         kind.map(|kind| match *kind {
             SETTINGS => Ok(()),
             _ => Err(NO_HTTP2.to_owned()),
@@ -65,9 +66,9 @@ impl AsyncRead for Http2Detector {
     ) -> Poll<io::Result<()>> {
         let before = into.filled().len();
         let read = ready!(Pin::new(&mut self.wire).poll_read(cx, into));
-        let news = &into.filled()[before..];
+        let new_bytes = &into.filled()[before..];
         if self.sender.is_some()
-            && let Some(outcome) = self.check_first_bytes(&read, news)
+            && let Some(outcome) = self.check_first_bytes(&read, new_bytes)
             && let Some(sender) = self.sender.take()
         {
             // The receiver may be gone.

@@ -1,4 +1,5 @@
-//! Lets a service send a client away by the means of HTTP.
+//! Lets a service make a client retry a call or reconnect, by HTTP's own means: REFUSED_STREAM,
+//! GOAWAY and `Connection: close`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use crate::mutex::Mutex;
 /// The open connections of this process, by their numbers.
 static LISTENERS: Mutex<BTreeMap<u64, Arc<Notify>>> = Mutex::new(BTreeMap::new());
 
-/// In the extensions of a response: send REFUSED_STREAM instead. gRPC then repeats the call once,
-/// at once.
+/// In the extensions of a response: send REFUSED_STREAM instead. A gRPC client then retries the
+/// call once, without delay.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RefusedStream;
 
@@ -27,7 +28,7 @@ pub(super) fn refuse_if_wished<B>(answer: Response<B>) -> Result<Response<B>, h2
 }
 
 impl ConnectionNumber {
-    /// Sends GOAWAY, or `Connection: close` in HTTP/1. Open calls go on.
+    /// Sends GOAWAY, or `Connection: close` in HTTP/1. Calls in progress continue.
     pub(crate) fn ask_to_reconnect(self) {
         if let Some(asked) = LISTENERS.lock().get(&self.get()) {
             asked.notify_one();

@@ -53,7 +53,7 @@ impl<T> FilteredIo<T> {
 }
 
 impl<T: AsyncRead + Unpin> FilteredIo<T> {
-    /// Reads ahead until the input ends. Stops while more than a block waits to be passed on.
+    /// Reads ahead until the input ends. Pauses while more than 4 KiB wait to be passed on.
     pub(super) fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut block = [0; 4 << 10];
         if self.ready.len() > block.len() {
@@ -61,7 +61,8 @@ impl<T: AsyncRead + Unpin> FilteredIo<T> {
         }
         let mut read = ReadBuf::new(&mut block);
         let outcome = ready!(Pin::new(&mut self.io).poll_read(cx, &mut read));
-        // The reader of this connection waits for the event that was just used up.
+        // This read has consumed the readiness event that the HTTP library waits for, so wake the
+        // task again.
         cx.waker().wake_by_ref();
         if outcome.is_err() || read.filled().is_empty() {
             return Poll::Ready(());
@@ -70,7 +71,7 @@ impl<T: AsyncRead + Unpin> FilteredIo<T> {
         Poll::Pending
     }
 
-    fn poll_mended(
+    fn poll_read_rewritten(
         &mut self,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
@@ -105,7 +106,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for FilteredIo<T> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
-        ready!(self.poll_mended(cx, buffer))?;
+        ready!(self.poll_read_rewritten(cx, buffer))?;
         if let Some(pings) = &mut self.pings {
             pings.parse(&buffer.filled()[before..]);
         }

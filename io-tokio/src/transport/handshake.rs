@@ -10,7 +10,8 @@
 //! - A handshake takes at most [`HANDSHAKE_MAX`], the first bytes at most [`SILENCE_MAX`].
 //! - Only a few handshakes are computed at once, and other tasks run in between: a flood of them
 //!   slows down only itself.
-//! - A connection of HTTP/2 that waits for the member to serve counts as silent.
+//! - An HTTP/2 connection that waits for the member to start serving counts as silent: it can time
+//!   out, or be closed to make room for a newer connection.
 //! - The log has every rejected connection with its reason, up to a limit per second.
 //!
 //! See etcd v3.7.1 `client/pkg/transport/listener_tls.go`
@@ -42,13 +43,13 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Timeout for the first bytes of a client.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(300);
 /// The first byte of every TLS connection.
-const HANDSHAKE: u8 = 22;
+const TLS_HANDSHAKE_RECORD: u8 = 22;
 /// The name of HTTP/1.1 in a handshake.
 const HTTP1: &[u8] = b"http/1.1";
 /// Rejections logged one by one in each second.
 const LOGGED_MAX: u32 = 10;
 /// Bytes read at once until the protocol is known.
-const FIRST_WORDS_BYTES: usize = 64;
+const FIRST_READ_BYTES: usize = 64;
 /// Reasons to close a connection.
 const CLOSED: &str = "the client closed it without sending anything";
 const NO_ROOM: &str = "too many newer connections were waiting";
@@ -111,7 +112,7 @@ pub(super) struct RemoteEnd {
 }
 
 impl RemoteEnd {
-    /// Adds it to a request's extensions.
+    /// Adds the TLS marker and the certificate's name to a request's extensions.
     pub(super) fn annotate<B>(&self, request: &mut Request<B>) {
         if self.is_secure {
             request.extensions_mut().insert(IsSecure);
@@ -177,11 +178,11 @@ impl ConnectionPolicy {
         permits: &Semaphore,
     ) -> Option<KnownConnection> {
         let handshake = Handshake { policy: self, from, pending, permits };
-        let met = match io {
-            Ok(io) => handshake.meet(io).await,
+        let admitted = match io {
+            Ok(io) => handshake.admit(io).await,
             Err(error) => Err(error.into()),
         };
-        met.map_err(|refusal| self.log_refusal(from, &refusal)).ok()
+        admitted.map_err(|refusal| self.log_refusal(from, &refusal)).ok()
     }
 
     fn log_refusal(&self, from: Option<SocketAddr>, refusal: &HandshakeError) {
@@ -229,17 +230,17 @@ struct Handshake<'a> {
 }
 
 impl Handshake<'_> {
-    async fn meet(&self, mut io: BoxedIo) -> Result<KnownConnection, HandshakeError> {
+    async fn admit(&self, mut io: BoxedIo) -> Result<KnownConnection, HandshakeError> {
         let mut head = BytesMut::new();
         let plain = RemoteEnd { address: self.from, ..RemoteEnd::default() };
         let Some(keyring) = &self.policy.keyring else {
-            self.listen(&mut io, &mut head).await?;
+            self.read_first_bytes(&mut io, &mut head).await?;
             return Ok(KnownConnection { io, head, other_side: plain });
         };
         if self.policy.takes_plain {
-            self.listen_once(&mut io, &mut head, 1).await?;
-            if head.first() != Some(&HANDSHAKE) {
-                self.listen(&mut io, &mut head).await?;
+            self.read_once(&mut io, &mut head, 1).await?;
+            if head.first() != Some(&TLS_HANDSHAKE_RECORD) {
+                self.read_first_bytes(&mut io, &mut head).await?;
                 return Ok(KnownConnection { io, head, other_side: plain });
             }
         }
@@ -251,29 +252,34 @@ impl Handshake<'_> {
         let hello = tokio::time::timeout(HANDSHAKE_MAX, self.read_hello(io, &head)).await;
         let hello = hello.map_err(late)??;
         let rest = HANDSHAKE_MAX.saturating_sub(since.elapsed());
-        // Some clients of gRPC take a connection for ready as soon as the handshake ends.
+        // Some clients of gRPC consider a connection ready as soon as the TLS handshake ends. So a
+        // client that does not offer HTTP/1.1 waits before the handshake until the member serves.
         if hello.client_hello().alpn().is_some_and(|mut names| names.all(|name| name != HTTP1)) {
-            self.await_service().await?;
+            self.wait_until_serving().await?;
         }
-        let shaken = tokio::time::timeout(rest, self.shake_hands(hello, keyring)).await;
-        let (stream, other_side) = shaken.map_err(late)??;
+        let finished = tokio::time::timeout(rest, self.finish_tls(hello, keyring)).await;
+        let (stream, other_side) = finished.map_err(late)??;
         let (mut io, mut head): (BoxedIo, _) = (Box::new(stream), BytesMut::new());
-        self.listen(&mut io, &mut head).await?;
+        self.read_first_bytes(&mut io, &mut head).await?;
         Ok(KnownConnection { io, head, other_side })
     }
 
     /// Waits for the first bytes; for HTTP/2, for the whole preface.
-    async fn listen(&self, io: &mut BoxedIo, head: &mut BytesMut) -> Result<(), HandshakeError> {
+    async fn read_first_bytes(
+        &self,
+        io: &mut BoxedIo,
+        head: &mut BytesMut,
+    ) -> Result<(), HandshakeError> {
         while is_half_a_preface(head) {
-            self.listen_once(io, head, FIRST_WORDS_BYTES).await?;
+            self.read_once(io, head, FIRST_READ_BYTES).await?;
         }
         if head.starts_with(PREFACE_START) {
-            self.await_service().await?;
+            self.wait_until_serving().await?;
         }
         Ok(())
     }
 
-    async fn await_service(&self) -> Result<(), HandshakeError> {
+    async fn wait_until_serving(&self) -> Result<(), HandshakeError> {
         let Some(served) = &self.policy.served else { return Ok(()) };
         match self.pending.wait_for(tokio::time::timeout(SILENCE_MAX, served.wait())).await {
             Some(Ok(())) => Ok(()),
@@ -282,20 +288,20 @@ impl Handshake<'_> {
         }
     }
 
-    async fn listen_once(
+    async fn read_once(
         &self,
         io: &mut BoxedIo,
         head: &mut BytesMut,
         bytes_max: usize,
     ) -> Result<(), HandshakeError> {
-        let mut words = [0; FIRST_WORDS_BYTES];
-        let reading = tokio::time::timeout(SILENCE_MAX, io.read(&mut words[..bytes_max]));
+        let mut buffer = [0; FIRST_READ_BYTES];
+        let reading = tokio::time::timeout(SILENCE_MAX, io.read(&mut buffer[..bytes_max]));
         let read = self.pending.wait_for(reading).await.ok_or(HandshakeError::Left(NO_ROOM))?;
         let read = read.map_err(|_| HandshakeError::Left("the client sent nothing"))??;
         if read == 0 {
             return Err(HandshakeError::Left(CLOSED));
         }
-        head.extend_from_slice(&words[..read]);
+        head.extend_from_slice(&buffer[..read]);
         Ok(())
     }
 
@@ -316,7 +322,7 @@ impl Handshake<'_> {
         })
     }
 
-    async fn shake_hands(
+    async fn finish_tls(
         &self,
         hello: StartHandshake<BoxedIo>,
         keyring: &Arc<Keyring>,
@@ -347,7 +353,7 @@ impl Handshake<'_> {
         // As in etcd, the name counts only if client certificates are required.
         let named = leaf.as_ref().filter(|_| keyring.security().asks_clients);
         let name = named.map(|leaf| CertifiedName(common_name(leaf).unwrap_or_default().into()));
-        // Other members report their own certificates.
+        // Only the expiry of clients' certificates is tracked here. Other members report their own.
         let of_client = leaf.as_ref().filter(|_| !self.policy.is_for_peers());
         let _certificate = of_client.and_then(|leaf| keyring.note_client_certificate(leaf));
         if let Some(leaf) = leaf.filter(|_| keyring.security().checks_addresses) {

@@ -2,7 +2,7 @@
 //!
 //! A client may add a field to a table, and later send only its index. An invalid authority is kept
 //! out of the server's table. So indices that point to it are replaced as well, and those that
-//! point behind it are lowered:
+//! point to older entries are lowered:
 //!
 //! ```text
 //! client's table   62 te: trailers   63 :authority: /run/q.sock   64 :path: /a
@@ -29,14 +29,15 @@ const SUBSTITUTE: &[u8] = b"\x01\x11authority.invalid";
 /// The index of the newest entry of the dynamic table.
 const NEWEST: usize = 62;
 
-/// The kinds of fields, by the bits that their first byte has for a number.
+/// The kinds of fields. Each value is the number of bits in the field's first byte that belong to
+/// its integer: HPACK's prefix length, which differs for each kind.
 const INDEXED: u32 = 7;
 const ADDED: u32 = 6;
 const TABLE_SIZE: u32 = 5;
 const LITERAL: u32 = 4;
 
-/// Facts about the entries of a client's dynamic table, the newest in the lowest bit. The table has
-/// 4,096 bytes, and each entry takes at least 32.
+/// Two bit masks over the entries of a client's dynamic table, with the newest in the lowest bit.
+/// The table has 4,096 bytes, and each entry takes at least 32, so 128 bits are enough.
 #[derive(Debug, Default)]
 pub(super) struct HeaderTable {
     /// Entries with the name `:authority`.
@@ -52,11 +53,11 @@ impl HeaderTable {
         block: &'a [u8],
         bytes_max: usize,
     ) -> Option<Cow<'a, [u8]>> {
-        let mut reader = Reader { block, at: 0 };
+        let mut reader = Reader { block, offset: 0 };
         let mut written = Vec::new();
         let mut copied = 0;
-        while let Some(&first) = block.get(reader.at) {
-            let start = reader.at;
+        while let Some(&first) = block.get(reader.offset) {
+            let start = reader.offset;
             let kind = match first {
                 0x80.. => INDEXED,
                 0x40.. => ADDED,
@@ -67,15 +68,15 @@ impl HeaderTable {
             if kind == TABLE_SIZE {
                 continue;
             }
-            let index_end = reader.at;
-            let own_index = self.own_index(index);
+            let index_end = reader.offset;
+            let server_index = self.server_index(index);
             if !self.is_valid(kind, index, &mut reader)? {
                 written.extend_from_slice(&block[copied..start]);
                 written.extend_from_slice(SUBSTITUTE);
-                copied = reader.at;
-            } else if own_index != index {
+                copied = reader.offset;
+            } else if server_index != index {
                 written.extend_from_slice(&block[copied..start]);
-                encode_number(&mut written, first, kind, own_index);
+                encode_number(&mut written, first, kind, server_index);
                 copied = index_end;
             }
             if written.len() > bytes_max {
@@ -108,8 +109,9 @@ impl HeaderTable {
         Some(!is_invalid)
     }
 
-    /// The server's index for one of the client. Of an invalid entry, only the name can be used.
-    fn own_index(&self, index: usize) -> usize {
+    /// Translates an index of the client's table into that of the server's table. Of an invalid
+    /// entry, only the name can be used.
+    fn server_index(&self, index: usize) -> usize {
         match bit(index) {
             0 => index,
             bit if self.invalid & bit != 0 => AUTHORITY,
@@ -158,13 +160,13 @@ impl Text<'_> {
 /// A position in a block.
 struct Reader<'a> {
     block: &'a [u8],
-    at: usize,
+    offset: usize,
 }
 
 impl<'a> Reader<'a> {
     fn byte(&mut self) -> Option<usize> {
-        self.at += 1;
-        self.block.get(self.at - 1).copied().map(usize::from)
+        self.offset += 1;
+        self.block.get(self.offset - 1).copied().map(usize::from)
     }
 
     /// Reads an integer that begins in the low `bits` of a byte.
@@ -185,10 +187,10 @@ impl<'a> Reader<'a> {
     }
 
     fn text(&mut self) -> Option<Text<'a>> {
-        let is_huffman = *self.block.get(self.at)? >= 0x80;
+        let is_huffman = *self.block.get(self.offset)? >= 0x80;
         let length = self.number(7)?;
-        let bytes = self.block.get(self.at..self.at + length)?;
-        self.at += length;
+        let bytes = self.block.get(self.offset..self.offset + length)?;
+        self.offset += length;
         Some(Text { bytes, is_huffman })
     }
 }
@@ -215,8 +217,8 @@ mod tests {
         for (bits, index) in [(LITERAL, 14), (LITERAL, 15), (LITERAL, 143), (INDEXED, 189)] {
             let mut block = Vec::new();
             encode_number(&mut block, 0, bits, index);
-            let mut reader = Reader { block: &block, at: 0 };
-            assert_eq!((reader.number(bits), reader.at), (Some(index), block.len()));
+            let mut reader = Reader { block: &block, offset: 0 };
+            assert_eq!((reader.number(bits), reader.offset), (Some(index), block.len()));
         }
     }
 }

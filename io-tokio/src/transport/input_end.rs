@@ -1,8 +1,8 @@
 //! Notices that an HTTP/1 client closes its sending side while its request is answered.
 //!
-//! The client may only have sent all it wants to, as `nc` does at the end of its input, or may be
-//! gone: both look alike. So the answer is still sent, and only calls that could wait for ever end
-//! ([`InputEnd`]). A write no longer waits for a leader then.
+//! The client may merely have finished sending, as `nc` does at the end of its input, or it may be
+//! gone. The server cannot tell which. So the answer is still sent, and only calls that could wait
+//! for ever end ([`InputEnd`]). For example, a write stops waiting for a leader to be elected.
 //!
 //! The HTTP library does not read while it answers. [`SharedIo`] lets this module read in between,
 //! and keeps what it read for the library.
@@ -25,17 +25,17 @@ use crate::mutex::Mutex;
 pub struct InputEnd(watch::Receiver<bool>);
 
 tokio::task_local! {
-    static HERE: InputEnd;
+    static CURRENT: InputEnd;
 }
 
 impl InputEnd {
-    /// That of the HTTP/1 request which the current task answers.
+    /// Returns the `InputEnd` of the HTTP/1 request which the current task answers.
     pub(crate) fn here() -> Option<Self> {
-        HERE.try_with(Self::clone).ok()
+        CURRENT.try_with(Self::clone).ok()
     }
 
     pub(super) fn scope<F: Future>(&self, answering: F) -> TaskLocalFuture<Self, F> {
-        HERE.scope(self.clone(), answering)
+        CURRENT.scope(self.clone(), answering)
     }
 
     /// Resolves when the client of the current task's HTTP/1 request, if any, has closed its side.
@@ -58,8 +58,9 @@ impl InputEnd {
 pub(super) struct SharedIo<T>(Arc<Mutex<FilteredIo<T>>>);
 
 impl<T: AsyncRead + Unpin> SharedIo<T> {
-    /// Returns the connection, the signal for requests, and the future that gives the signal. It
-    /// never resolves, and must be polled after each use of the connection, by the same task.
+    /// Returns the connection, the signal for requests, and the future that gives the signal. That
+    /// future never resolves, and must be polled after each use of the connection, by the same
+    /// task.
     pub(super) fn new(io: FilteredIo<T>) -> (Self, InputEnd, impl Future<Output = Infallible>) {
         let shared = Arc::new(Mutex::new(io));
         let (sender, receiver) = watch::channel(false);

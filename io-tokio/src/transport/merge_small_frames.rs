@@ -41,7 +41,7 @@ pub(super) struct MergingIo<T> {
 }
 
 impl<T> MergingIo<T> {
-    /// Wraps a connection whose frames begin after so many bytes.
+    /// Wraps a connection whose frames begin after a preface of `preface_bytes`.
     pub(super) const fn new(io: T, preface_bytes: usize) -> Self {
         Self {
             io,
@@ -80,20 +80,21 @@ struct Merger {
 #[derive(Clone, Copy, Debug)]
 struct SmallFrame {
     stream: [u8; 4],
-    at: usize,
+    start: usize,
     end: usize,
 }
 
 impl SmallFrame {
     const fn payload(self) -> Range<usize> {
-        self.at + FRAME_HEAD_BYTES..self.end
+        self.start + FRAME_HEAD_BYTES..self.end
     }
 }
 
 impl Merger {
     /// Merges frames in place; returns how many bytes remain.
     fn merge(&mut self, bytes: &mut [u8]) -> usize {
-        // Bytes examined, bytes already copied or merged, and the position for the next ones.
+        // Offsets in `bytes`: the input is parsed up to `seen`, and moved or merged up to `done`.
+        // The output ends at `kept`.
         let mut seen = 0;
         let mut done = 0;
         let mut kept = 0;
@@ -109,9 +110,9 @@ impl Merger {
             if let [first, .., last] = self.run[..] {
                 let merged = self.join(bytes);
                 if kept < done {
-                    bytes.copy_within(done..first.at, kept);
+                    bytes.copy_within(done..first.start, kept);
                 }
-                kept += first.at - done;
+                kept += first.start - done;
                 bytes[kept..][..merged.len()].copy_from_slice(&merged);
                 kept += merged.len();
                 done = last.end;
@@ -133,8 +134,8 @@ impl Merger {
         let [_, _, _, kind, flags, stream @ ..] = head;
         let length = self.frame_headers.ahead();
         let is_small = kind == DATA && flags == 0 && (1..SMALL_BYTES).contains(&length);
-        let at = seen.checked_sub(FRAME_HEAD_BYTES).filter(|_| is_small)?;
-        (seen + length <= read).then_some(SmallFrame { stream, at, end: seen + length })
+        let start = seen.checked_sub(FRAME_HEAD_BYTES).filter(|_| is_small)?;
+        (seen + length <= read).then_some(SmallFrame { stream, start, end: seen + length })
     }
 
     /// Merges the collected frames into one for each stream, or a few if they are many.
@@ -143,7 +144,7 @@ impl Merger {
         self.run.sort_by_key(|small| small.stream);
         let mut merged = Vec::with_capacity(bytes.len());
         for frames in self.run.chunk_by(|one, other| one.stream == other.stream) {
-            // So many small frames always fit into the largest frame.
+            // This number of small frames always fits into the largest frame.
             for frames in frames.chunks(FRAME_BYTES_MAX / SMALL_BYTES) {
                 let length: usize = frames.iter().map(|small| small.payload().len()).sum();
                 let length = u32::try_from(length).unwrap_or_default().to_be_bytes();

@@ -8,11 +8,11 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request};
 
 /// Metadata up to this size is kept whole.
 const KEPT_BYTES_MAX: usize = 16 << 10;
-/// Memory for a header beside its value, about as HTTP/2 counts it.
+/// Estimated memory for a header in addition to its value, roughly as HTTP/2 counts it.
 const HEADER_BYTES: usize = 48;
 
 /// Headers that the services, or members behind a proxy, read; gRPC's own are kept as well.
-const READ: [&str; 11] = [
+const USED_HEADERS: [&str; 11] = [
     "authorization",
     "client-api-version",
     "content-type",
@@ -26,13 +26,14 @@ const READ: [&str; 11] = [
     "user-agent",
 ];
 
-/// Drops unused headers if there are many; returns false if the rest is still too large.
+/// Drops unused headers if the metadata exceeds `KEPT_BYTES_MAX`; returns false if the rest is
+/// still too large.
 pub(super) fn trim<B>(request: &mut Request<B>) -> bool {
     if bytes(request.headers()) <= KEPT_BYTES_MAX {
         return true;
     }
     let read = |(name, _): &(&HeaderName, &HeaderValue)| {
-        READ.contains(&name.as_str()) || name.as_str().starts_with("grpc-")
+        USED_HEADERS.contains(&name.as_str()) || name.as_str().starts_with("grpc-")
     };
     let headers = request.headers().iter().filter(read);
     // A new map is needed: an emptied one keeps its memory.

@@ -103,7 +103,8 @@ pub mod capacity {
     /// Client connections at once, if the process may open so many descriptors; others wait in the
     /// system's backlog.
     pub const CONNECTIONS_MAX: usize = 65_536;
-    /// Peer connections at once; others wait likewise. Clients cannot use them up.
+    /// Peer connections at once; others wait in the backlog. Clients do not count towards this
+    /// limit.
     pub const PEER_CONNECTIONS_MAX: usize = 1_024;
     /// Descriptors reserved for files.
     pub const DESCRIPTORS_KEPT: usize = 256;
@@ -123,21 +124,22 @@ pub mod capacity {
     pub const METADATA_BYTES_MAX: u32 = 512 << 10;
     /// Unread bytes that a client may send on one call; then the call waits.
     pub const STREAM_WINDOW_BYTES: u32 = 256 << 10;
-    /// Unread bytes on all calls of a connection: 16 unread calls delay no other.
+    /// Unread bytes on all calls of a connection: it takes 16 calls with a full window to delay the
+    /// others.
     pub const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
     /// TLS handshakes computed at once, for clients and for peers each; others wait.
     pub const HANDSHAKES_AT_ONCE_MAX: usize = 2;
     /// Connections that the system holds per listener until they are accepted; it refuses others.
     pub const BACKLOG: i32 = 4_096;
-    /// Urgent messages queued for one peer; others are dropped and the peer is reported
-    /// unreachable.
+    /// Urgent messages, such as votes and heartbeats, queued for one peer; others are dropped and
+    /// the peer is reported unreachable.
     pub const URGENT_MESSAGES_MAX: usize = 1_024;
-    /// Bulk messages queued for one peer; others are dropped likewise.
+    /// Bulk messages, such as appends, queued for one peer; others are dropped likewise.
     pub const BULK_MESSAGES_MAX: usize = 1_024;
     /// Forwarded proposals and read requests that wait for a connection; others are dropped, and
     /// their clients time out.
     pub const LASTING_MESSAGES_MAX: usize = 1_024;
-    /// Most messages in one envelope.
+    /// Most messages in one envelope, which is a batch of messages to one peer.
     pub const ENVELOPE_MESSAGES_MAX: usize = 64;
     /// An envelope of this size takes no further message.
     pub const ENVELOPE_BYTES_MAX: usize = 1 << 20;

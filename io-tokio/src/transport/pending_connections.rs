@@ -27,7 +27,7 @@ pub(super) struct PendingConnections {
 /// Connections that the server waits for, the one silent for longest first.
 #[derive(Debug, Default)]
 struct SilentConnections {
-    begun: u64,
+    last_number: u64,
     waiting: BTreeMap<u64, Arc<Notify>>,
 }
 
@@ -64,12 +64,12 @@ pub(super) struct PendingConnection {
 impl PendingConnection {
     /// Waits for data from the client; `None` if another connection needs the place.
     pub(super) async fn wait_for<T>(&self, other_side: impl Future<Output = T>) -> Option<T> {
-        let sent_away = Arc::new(Notify::new());
-        let _silence = IdleGuard::begin(&self.pending_connections, sent_away.clone());
+        let evicted = Arc::new(Notify::new());
+        let _silence = IdleGuard::begin(&self.pending_connections, evicted.clone());
         tokio::select! {
             biased;
-            said = other_side => Some(said),
-            () = sent_away.notified() => None,
+            result = other_side => Some(result),
+            () = evicted.notified() => None,
         }
     }
 }
@@ -81,11 +81,11 @@ struct IdleGuard<'a> {
 }
 
 impl<'a> IdleGuard<'a> {
-    fn begin(pending_connections: &'a PendingConnections, sent_away: Arc<Notify>) -> Self {
+    fn begin(pending_connections: &'a PendingConnections, evicted: Arc<Notify>) -> Self {
         let mut silent = pending_connections.silent();
-        silent.begun += 1;
-        let number = silent.begun;
-        silent.waiting.insert(number, sent_away);
+        silent.last_number += 1;
+        let number = silent.last_number;
+        silent.waiting.insert(number, evicted);
         drop(silent);
         Self { pending_connections, number }
     }

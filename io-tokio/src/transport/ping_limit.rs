@@ -62,13 +62,13 @@ pub(super) struct ConnectionActivity {
     calls: AtomicUsize,
     has_answered: AtomicBool,
     last_stream: AtomicU32,
-    is_enough: Notify,
+    too_many_pings: Notify,
 }
 
 impl ConnectionActivity {
     /// Waits until the client has pinged too often.
     pub(super) async fn enough(&self) {
-        self.is_enough.notified().await;
+        self.too_many_pings.notified().await;
     }
 
     /// The GOAWAY frame for such a client.
@@ -144,13 +144,13 @@ pub(super) struct FrameHeaders {
     /// Bytes until the next frame header.
     ahead: usize,
     /// The part of a frame header that has been read.
-    begun: Vec<u8>,
+    partial_header: Vec<u8>,
 }
 
 impl FrameHeaders {
-    /// Starts after so many bytes.
+    /// Expects the first frame header after `bytes` bytes, such as those of the preface.
     pub(super) const fn after(bytes: usize) -> Self {
-        Self { ahead: bytes, begun: Vec::new() }
+        Self { ahead: bytes, partial_header: Vec::new() }
     }
 
     /// Bytes until the next header: the payload of the current frame.
@@ -158,16 +158,16 @@ impl FrameHeaders {
         self.ahead
     }
 
-    /// Returns the next complete frame header in these bytes, and removes the bytes before its end.
+    /// Returns the next complete frame header in these bytes, and advances `bytes` past it.
     pub(super) fn next(&mut self, bytes: &mut &[u8]) -> Option<[u8; FRAME_HEAD_BYTES]> {
         let passed = self.ahead.min(bytes.len());
         self.ahead -= passed;
         *bytes = &bytes[passed..];
-        let taken = (FRAME_HEAD_BYTES - self.begun.len()).min(bytes.len());
-        self.begun.extend_from_slice(&bytes[..taken]);
+        let taken = (FRAME_HEAD_BYTES - self.partial_header.len()).min(bytes.len());
+        self.partial_header.extend_from_slice(&bytes[..taken]);
         *bytes = &bytes[taken..];
-        let head: [u8; FRAME_HEAD_BYTES] = *self.begun.first_chunk()?;
-        self.begun.clear();
+        let head: [u8; FRAME_HEAD_BYTES] = *self.partial_header.first_chunk()?;
+        self.partial_header.clear();
         let [a, b, c, ..] = head;
         self.ahead = usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c);
         Some(head)
@@ -227,11 +227,11 @@ impl Pings {
             self.activity.last_stream.store(u32::from_be_bytes(stream), Ordering::Relaxed);
         }
         if kind == PING && flags & ACK == 0 {
-            self.strike(Instant::now());
+            self.record_ping(Instant::now());
         }
     }
 
-    fn strike(&mut self, now: Instant) {
+    fn record_ping(&mut self, now: Instant) {
         let last_at = self.last_at.replace(now);
         if self.activity.has_answered.swap(false, Ordering::Relaxed) {
             self.strikes = 0;
@@ -244,7 +244,7 @@ impl Pings {
             self.strikes = self.strikes.saturating_add(1);
         }
         if self.strikes > STRIKES_MAX {
-            self.activity.is_enough.notify_one();
+            self.activity.too_many_pings.notify_one();
         }
     }
 }
@@ -271,7 +271,7 @@ mod tests {
         (pings, activity)
     }
 
-    async fn is_enough(activity: &ConnectionActivity) -> bool {
+    async fn too_many_pings(activity: &ConnectionActivity) -> bool {
         tokio::time::timeout(Duration::from_nanos(1), activity.enough()).await.is_ok()
     }
 
@@ -283,9 +283,9 @@ mod tests {
             let read = [frame(HEADERS, 4, b"..."), answers, frame(0, 0, &[PING; 200])].concat();
             let burst = [read, ping().repeat(3)].concat();
             burst.chunks(size).for_each(|piece| pings.parse(piece));
-            assert!(!is_enough(&activity).await);
+            assert!(!too_many_pings(&activity).await);
             ping().chunks(size).for_each(|piece| pings.parse(piece));
-            assert!(is_enough(&activity).await);
+            assert!(too_many_pings(&activity).await);
             assert_eq!(activity.goodbye()[9..17], [0, 0, 0, 5, 0, 0, 0, 0xb]);
         }
     }
@@ -294,7 +294,7 @@ mod tests {
     async fn any_number_of_pings_may_be_read_at_once() {
         let (mut pings, activity) = counted();
         pings.parse(&ping().repeat(1_000));
-        assert!(is_enough(&activity).await);
+        assert!(too_many_pings(&activity).await);
     }
 
     #[tokio::test]
@@ -304,17 +304,17 @@ mod tests {
         let mut ping = |times| {
             for _ in 0..times {
                 now += SECOND;
-                pings.strike(now);
+                pings.record_ping(now);
             }
         };
         let call = activity.enter();
         ping(20);
-        assert!(!is_enough(&activity).await);
+        assert!(!too_many_pings(&activity).await);
         drop(call);
         ping(2);
-        assert!(!is_enough(&activity).await);
+        assert!(!too_many_pings(&activity).await);
         ping(1);
-        assert!(is_enough(&activity).await);
+        assert!(too_many_pings(&activity).await);
     }
 
     #[tokio::test]
@@ -328,7 +328,7 @@ mod tests {
                 let size = 1 + number % 13;
                 written.chunks(size).for_each(|piece| answers.parse(piece));
             }
-            assert_eq!(is_enough(&activity).await, !is_forgiving, "{kind}");
+            assert_eq!(too_many_pings(&activity).await, !is_forgiving, "{kind}");
         }
     }
 }

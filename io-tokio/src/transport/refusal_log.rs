@@ -62,7 +62,7 @@ impl Resets {
     }
 }
 
-/// Describes the reason of a reset; `None` for those with which calls end every day.
+/// Describes the reason of a reset; `None` for routine reasons, such as a cancelled call.
 fn explain(code: u8) -> Option<&'static str> {
     match Reason::from(u32::from(code)) {
         Reason::PROTOCOL_ERROR => Some(

@@ -23,7 +23,8 @@ pub(super) fn unescape(headers: &mut HeaderMap) {
     }
 }
 
-/// The character whose escape begins this text, if it needs none.
+/// If `text` begins with the `%XX` escape of a character that needs no escape, returns that
+/// character.
 fn printable_escape(text: &[u8]) -> Option<u8> {
     let digits = str::from_utf8(text.strip_prefix(b"%")?.get(..2)?).ok()?;
     u8::from_str_radix(digits, 16).ok().filter(|byte| (b' '..=b'~').contains(byte) && *byte != b'%')

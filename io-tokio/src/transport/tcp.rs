@@ -25,11 +25,11 @@ use crate::resolver;
 
 /// The time after which the next address is tried as well.
 const HEAD_START: Duration = Duration::from_millis(100);
-/// The sum of all head starts. Members give a connection up after a second.
+/// The sum of all head starts. It stays well below the members' connect timeout of one second.
 const HEAD_STARTS_MAX: Duration = Duration::from_millis(300);
-/// The time after which the last result stands in for a lookup.
+/// If a DNS lookup takes longer than this, the previous result for the host is used.
 const LOOKUP_WAIT_MAX: Duration = Duration::from_millis(250);
-/// A result that is older stands in for none.
+/// A previous result that is older than this is not used.
 const RESULT_AGE_MAX: Duration = Duration::from_secs(60);
 /// Most results that are kept. Further hosts always wait for their lookup.
 const RESULTS_MAX: usize = 256;

@@ -10,9 +10,9 @@ use tokio::sync::watch;
 /// Most threads for client connections.
 const IO_THREADS_MAX: usize = 4;
 
-/// Tasks woken by other threads run before those woken on this thread. Responses come from other
-/// threads, and the calls that receive them wake their connections here. So all calls that have a
-/// response write it before their connection sends.
+/// tokio's `global_queue_interval`. With 1, tasks woken by other threads run before those woken on
+/// this thread. Responses come from other threads, and the calls that receive them wake their
+/// connections here. So all calls that have a response write it before their connection sends.
 const REMOTE_FIRST: u32 = 1;
 
 /// Running threads, which end on request.
@@ -38,7 +38,7 @@ impl IoThreads {
         Self { handles, threads: Vec::new(), next: AtomicUsize::new(0), stop }
     }
 
-    /// Starts so many threads with this name.
+    /// Starts `count` threads, named `name-0`, `name-1` and so on.
     pub fn start(name: &str, count: usize) -> io::Result<Self> {
         let (stop, _) = watch::channel(false);
         let mut started = Self {

@@ -1,7 +1,7 @@
 //! A connection whose input ends as soon as its client has reset it.
 //!
 //! Linux still delivers the bytes that have arrived before a reset. A process that was frozen would
-//! execute those requests, although their client has repeated them elsewhere and gone on.
+//! execute those requests, although their client has already retried them at another member.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -19,7 +19,8 @@ impl AsyncRead for UnlessReset {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // The runtime has this from the same event as the bytes, so it costs no system call.
+        // `try_io` calls the closure only if the socket has reported an error. The runtime learns
+        // that from the same event as the bytes, so the check costs no system call.
         if self.0.try_io(Interest::ERROR, || Ok(())).is_ok() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }

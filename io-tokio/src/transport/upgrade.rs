@@ -1,4 +1,5 @@
-//! Ends HTTP: closes streams when the server stops, and hands upgraded connections over.
+//! The two ways in which HTTP ends on a connection: this module closes streaming bodies when the
+//! server stops, and hands upgraded connections over.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -18,14 +19,15 @@ pub(super) type UpgradedConnection = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub struct Upgrade(mpsc::Sender<UpgradedConnection>);
 
 impl Upgrade {
-    /// Creates it, and the receiver of the task that takes over.
+    /// Creates the handle, and the receiver of the task that takes over.
     pub(super) fn new() -> (Self, mpsc::Receiver<UpgradedConnection>) {
         // A connection is taken over only once.
         let (exit, taken) = mpsc::channel(1);
         (Self(exit), taken)
     }
 
-    /// Runs this on the connection's task after HTTP has ended; dropped if the server stops.
+    /// Runs `upgraded` on the connection's task after HTTP has ended. The future is dropped if the
+    /// server stops.
     pub fn take_over(self, upgraded: impl Future<Output = ()> + Send + 'static) {
         // A second task would wait for an upgrade that never comes.
         let _ = self.0.try_send(Box::pin(upgraded));

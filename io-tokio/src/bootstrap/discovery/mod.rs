@@ -45,13 +45,14 @@ type Members = Vec<(String, Vec<Url>)>;
 pub(super) async fn meet(
     service: &Discovery,
     own: MemberId,
-    written: &str,
+    own_entry: &str,
 ) -> Result<Members, BootstrapError> {
     info!(token = service.token, "bootstrapping cluster using v3 discovery");
     let mut registry = Registry::open(service, own).await?;
-    // A member that comes too late must not register.
+    // This read fails if the cluster is full, so that a member that comes too late does not
+    // register.
     registry.read().await?;
-    registry.register(written).await;
+    registry.register(own_entry).await;
     loop {
         let found = registry.read().await?;
         if found.members.len() >= found.size {
@@ -137,9 +138,9 @@ impl Registry {
         place(&self.own_key, size, found)
     }
 
-    async fn register(&mut self, written: &str) {
+    async fn register(&mut self, own_entry: &str) {
         let key = self.own_key.clone().into();
-        let value = Bytes::copy_from_slice(written.as_bytes());
+        let value = Bytes::copy_from_slice(own_entry.as_bytes());
         let put = PutRequest { key, value, ..PutRequest::default() };
         while let Err(call_error) =
             self.ask(async |connection: Connection| connection.kv().put(put.clone()).await).await
@@ -157,7 +158,7 @@ impl Registry {
     }
 
     async fn range(&self, key: String, is_prefix: bool) -> Result<RangeResponse, CallError> {
-        let range_end = if is_prefix { end_of(&key) } else { Bytes::new() };
+        let range_end = if is_prefix { prefix_end(&key) } else { Bytes::new() };
         let request = RangeRequest { key: key.into(), range_end, ..RangeRequest::default() };
         self.ask(async |connection: Connection| connection.kv().range(request.clone()).await).await
     }
@@ -172,7 +173,7 @@ impl Registry {
 
     async fn watch(&self, start_revision: i64) -> Result<(), CallError> {
         let key = format!("{}/members", self.prefix);
-        let range_end = end_of(&key);
+        let range_end = prefix_end(&key);
         let create =
             WatchCreateRequest { key: key.into(), range_end, start_revision, ..Default::default() };
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
@@ -233,7 +234,7 @@ fn parse_size(found: &RangeResponse) -> Result<usize, BootstrapError> {
 }
 
 /// Returns the end of the range of keys with this prefix.
-fn end_of(prefix: &str) -> Bytes {
+fn prefix_end(prefix: &str) -> Bytes {
     let mut end = prefix.as_bytes().to_vec();
     // The last byte of these prefixes is a letter, so it cannot overflow.
     if let Some(last) = end.last_mut() {

@@ -1,4 +1,4 @@
-//! Finds the members that run etcd, in a cluster that is joined.
+//! Finds out which members run etcd in the cluster that this member is joining.
 
 use futures_util::future::join_all;
 use quorate_core::ids::MemberId;
@@ -13,8 +13,8 @@ use crate::version::minor;
 /// Versions of etcd clusters that this member can join.
 const ETCD_VERSIONS: [&str; 2] = ["3.6", "3.7"];
 
-/// Finds out which members run etcd, and whether this one can work with their version. If one does,
-/// so may those that do not answer.
+/// Finds out which members run etcd, and checks that this member supports their version. If any
+/// member runs etcd, those that do not answer are assumed to run etcd as well.
 pub(super) async fn find_etcd(
     dialer: &Dialer,
     found: Bootstrap,
@@ -29,13 +29,15 @@ pub(super) async fn find_etcd(
         (peer.id, versions)
     });
     let answers: Vec<(MemberId, Option<Versions>)> = join_all(requests).await;
-    let etcds = answers.iter().filter_map(|(_, versions)| versions.as_ref());
-    let Some(first) = etcds.clone().find(|versions| versions.is_etcds()) else { return Ok(found) };
+    let all_versions = answers.iter().filter_map(|(_, versions)| versions.as_ref());
+    let Some(first) = all_versions.clone().find(|versions| versions.is_etcds()) else {
+        return Ok(found);
+    };
     if !ETCD_VERSIONS.contains(&minor(first.of_cluster())) {
         return Err(BootstrapError::OtherVersion(first.of_cluster().to_owned()));
     }
     if let Some(old) =
-        etcds.clone().find(|it| it.is_etcds() && check_etcd_version(&it.server).is_err())
+        all_versions.clone().find(|it| it.is_etcds() && check_etcd_version(&it.server).is_err())
     {
         return Err(BootstrapError::OtherVersion(old.server.clone()));
     }

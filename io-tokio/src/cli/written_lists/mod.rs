@@ -1,10 +1,11 @@
-//! Checks that a list of machines or of audited prefixes is used whole, wherever it was written.
+//! Checks that a list of machines or of audited prefixes loses no entry, whether it was written as
+//! a flag, as a variable or in the configuration file.
 //!
 //! A machine whose list is empty or too short founds a cluster of its own, and an audit log that
 //! lacks a prefix records nothing of it. By etcd's rules that happens silently: the last of
 //! repeated values wins, an empty value counts as unset, and a configuration file replaces flags
 //! and variables. For our own flags, each such loss is an error. For etcd's flags it is a warning,
-//! because what starts etcd must start Quorate.
+//! because any configuration that starts etcd must also start Quorate.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +43,8 @@ impl WrittenList {
         Some(Self { flag, source, value: value.to_owned() })
     }
 
-    /// The list in a flag and its value. In `--name $UNSET --join=a,b`, it is the value of another
-    /// flag.
+    /// Finds a list in one parsed flag. The list may also hide in the flag's value: in `--name
+    /// $UNSET --join=a,b`, the word `--join=a,b` becomes the value of `--name`.
     pub(super) fn in_flag(flag: &str, value: &str) -> Option<Self> {
         if let Some(written) = Self::new(flag, Source::Flag, value) {
             return Some(written);
@@ -65,7 +66,8 @@ impl WrittenList {
         }
     }
 
-    /// Whether it may be empty: templates leave empty what they do not use.
+    /// Whether this value may be empty, because configuration templates leave unused settings
+    /// empty.
     fn is_placeholder(&self, flags: &Flags) -> bool {
         let is_used = |flag: &str| !used_entries(flags, flag).is_empty();
         if AUDIT.contains(&self.flag) {
@@ -76,7 +78,8 @@ impl WrittenList {
         LISTS.into_iter().any(is_used) && (self.flag != JOIN || self.source == Source::Variable)
     }
 
-    /// Describes what is wrong with it, and the remedy.
+    /// Describes how this value is empty or loses entries, and the remedy. Returns `None` if
+    /// nothing is lost.
     fn find_loss(&self, flags: &Flags) -> Option<&'static str> {
         let entries = list(&self.value);
         if entries.is_empty() {

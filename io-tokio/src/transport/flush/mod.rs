@@ -2,7 +2,8 @@
 //!
 //! The HTTP/2 library flushes after every frame of more than 256 bytes, so every response would
 //! cost a system call. Here a flush only collects bytes while the connection's task runs. The task
-//! then yields once, so that other calls can add their responses, and one send takes them all.
+//! then yields once, so that other calls can add their responses, and one send takes them all. A
+//! *turn* is one poll of the connection's task.
 //!
 //! ```text
 //! turn 1   write A, write B, flush ... nothing is sent; the task asks for another turn
@@ -98,18 +99,18 @@ impl<T: AsyncRead + AsyncWrite + Unpin> FlushTurns<T> {
         .await
     }
 
-    /// Sends the remaining bytes, then `words`, then shuts down; the connection must not be driven
-    /// any more. Keep the socket open for a while after that: if it is closed with unread input,
-    /// the system discards bytes that were sent last.
-    pub async fn say_last(&self, words: &[u8]) -> io::Result<()> {
-        let mut words = Some(words);
+    /// Sends the remaining bytes, then `last_frame`, then shuts down; the connection must not be
+    /// driven any more. Keep the socket open for a while after that: if it is closed with unread
+    /// input, the system discards bytes that were sent last.
+    pub async fn say_last(&self, last_frame: &[u8]) -> io::Result<()> {
+        let mut last_frame = Some(last_frame);
         poll_fn(|cx| {
             let mut outbox = self.0.lock();
             // A full buffer may end within a frame, and nothing can follow that.
-            if let Some(words) = words.take()
+            if let Some(last_frame) = last_frame.take()
                 && outbox.out.len() < BUFFER_BYTES_MAX
             {
-                outbox.out.extend_from_slice(words);
+                outbox.out.extend_from_slice(last_frame);
             }
             ready!(outbox.poll_drain(cx))?;
             Pin::new(&mut outbox.io).poll_shutdown(cx)
@@ -137,7 +138,8 @@ impl<T: AsyncWrite + Unpin> Outbox<T> {
         }
     }
 
-    /// Drains where no error can be returned; the connection's next read or write returns it.
+    /// Sends the buffer, for callers that cannot return an error. An error is stored, and the
+    /// connection's next write or flush returns it.
     fn drain_or_fail(&mut self, cx: &mut Context<'_>) {
         if let Poll::Ready(Err(error)) = self.poll_drain(cx) {
             self.failed = Some(error.kind());
@@ -158,6 +160,7 @@ impl<T: AsyncWrite + Unpin> Outbox<T> {
         ready!(Pin::new(&mut self.io).poll_flush(cx))?;
         self.is_blocked = false;
         self.has_yielded = false;
+        // This succeeds only if the empty buffer's capacity exceeds `BUFFER_BYTES_KEPT`.
         if self.out.try_reclaim(BUFFER_BYTES_KEPT + 1) {
             self.out = BytesMut::new();
         }

@@ -64,7 +64,7 @@ const GOODBYE_MAX: Duration = Duration::from_secs(1);
 /// server closed it at once, the client would reconnect at once, at the cost of others.
 const PENALTY_DELAY: Duration = Duration::from_secs(1);
 /// Pause of an accept loop when the system has no descriptor left.
-const ACCEPT_REST: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Why a request with too many headers is refused.
 const TOO_LARGE: &str = "the call's metadata is too large";
 
@@ -138,7 +138,7 @@ impl<S> Grpc for S where
 
 type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
-/// Such a service, whatever its type.
+/// A `Grpc` service as a trait object.
 pub(crate) trait AnyGrpc {
     fn begin(&self, request: Request<Incoming>) -> ResponseFuture;
 }
@@ -229,7 +229,7 @@ impl ConnectionSet {
         })
     }
 
-    async fn is_empty(&self) {
+    async fn wait_until_empty(&self) {
         let all = u32::try_from(self.size).unwrap_or(u32::MAX);
         // The semaphore is never closed.
         let _ = self.open.acquire_many(all).await;
@@ -243,7 +243,7 @@ impl Default for Connections {
 }
 
 impl Connections {
-    /// Limits the connections to what a process with so many descriptors can have.
+    /// Limits the connections to what a process with this limit of file descriptors can have.
     pub fn within(descriptors: usize) -> Self {
         let kept = DESCRIPTORS_KEPT + PEER_CONNECTIONS_MAX.min(descriptors / 4);
         let clients = CONNECTIONS_MAX.min(descriptors.saturating_sub(kept)).max(1);
@@ -264,9 +264,9 @@ impl Connections {
         // Connections that are still open then are closed with their threads.
         let deadline = tokio::time::sleep(wait_max).deadline();
         // The last calls of clients need the messages of peers.
-        let _ = tokio::time::timeout_at(deadline, self.clients.is_empty()).await;
+        let _ = tokio::time::timeout_at(deadline, self.clients.wait_until_empty()).await;
         self.peers.stop.send_replace(true);
-        let _ = tokio::time::timeout_at(deadline, self.peers.is_empty()).await;
+        let _ = tokio::time::timeout_at(deadline, self.peers.wait_until_empty()).await;
     }
 
     /// Accepts connections until the server stops, and spreads them over the threads.
@@ -302,7 +302,7 @@ impl Connections {
                     if logged.is_due(error.raw_os_error()) {
                         warn_not_accepting(&address, &error);
                     }
-                    tokio::time::sleep(ACCEPT_REST).await;
+                    tokio::time::sleep(ACCEPT_RETRY_PAUSE).await;
                     continue;
                 }
             };
@@ -525,7 +525,8 @@ async fn serve_http1(
     let number = ConnectionNumber::next_from(other_side.address);
     let reconnect = Reconnect::listen(number);
     let answer = service_fn(|mut request: Request<Incoming>| {
-        // This call only tests the way, and its sender knows better whether upgrades pass.
+        // A member calls `Resume` to test whether HTTP/2 reaches its peer. It is not logged here,
+        // because the sender knows whether upgrades pass the proxy, and warns if they do not.
         let is_test = request.uri().path().ends_with("/Resume");
         if is_grpc(&request) && !is_test && port.options().warns_of_proxies {
             log_refusal(other_side.address, HTTP1_PROXY_ADVICE);

@@ -4,12 +4,13 @@
 //!   length(4) protobuf   length(4) protobuf   0 0 0 0   ...        lengths are big endian
 //! ```
 //!
-//! The member that has connected sends envelopes. The other one sends a refusal when it ends
-//! the stream. Both send an empty frame each second, which shows that the connection is alive.
-//! [`protocol`](super::protocol) has the messages.
+//! The member that has connected sends envelopes, which are batches of messages. The other one
+//! sends a refusal when it ends the stream. Both send an empty frame (a *beat*) each second, which
+//! shows that the connection is alive. [`protocol`](super::protocol) has the messages.
 //!
 //! Invariants
-//! - The reader's memory follows the bytes that have arrived, and not the length that is announced.
+//! - The reader's buffer grows with the bytes that have arrived, and not with the length that is
+//!   announced.
 //! - A decoded message shares no memory with the reader, so a small entry keeps no large buffer.
 
 use std::future::poll_fn;
@@ -31,7 +32,8 @@ const LENGTH_BYTES: usize = 4;
 const READ_BYTES: usize = 16 << 10;
 /// A buffer that has held more than this is freed.
 const KEPT_BYTES_MAX: usize = 256 << 10;
-/// Fields of a frame, down to the entries. Decoded, an empty field takes a hundred times its size.
+/// Most protobuf fields in a frame, counted down to raft's entries. The limit bounds memory: once
+/// decoded, an empty field takes a hundred times its encoded size.
 const FIELDS_MAX: usize = 1 << 18;
 /// The levels of an envelope that have repeated fields: itself, a message, and raft's message.
 const LEVELS: u32 = 3;
@@ -40,7 +42,8 @@ pub(super) const BEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// after 6.4 s, and may still bring a write in time.
 const SILENT_BEATS_MAX: u32 = 7;
 
-/// A process that was paused has not listened, so it counts one interval for the whole pause.
+/// Returns the timer for beats. A pause of this process counts as a single interval, because the
+/// process could not read during the pause.
 fn beats() -> Interval {
     let mut beats = interval(BEAT_INTERVAL);
     beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -96,6 +99,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     fn decode<M: Message + Default>(&mut self, length: usize) -> Result<M, String> {
         let frame = &self.buffer[..length];
+        // Each field takes at least one byte, so a shorter frame cannot have too many.
         if length > FIELDS_MAX && count_fields(frame, LEVELS) > FIELDS_MAX {
             return Err(format!("a frame has more than {FIELDS_MAX} fields"));
         }
@@ -131,7 +135,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 }
 
-/// Counts the fields of a protobuf message, and of so many levels in it, up to the first fault.
+/// Counts the fields of a protobuf message, down to a depth of `levels`. Stops at the first
+/// malformed field, or above `FIELDS_MAX`.
 fn count_fields(mut bytes: &[u8], levels: u32) -> usize {
     let mut count = 0;
     while levels > 0

@@ -1,5 +1,8 @@
 //! Reads and writes the greetings in which peers describe themselves when they connect.
 //!
+//! A *history* is everything that one cluster has committed since it was founded or restored. An
+//! *envelope* is a batch of messages. The *record* identifies a member's data directory.
+//!
 //! | | Quorate | etcd |
 //! |---|---|---|
 //! | cluster, ID, URLs | the first envelope of a stream | headers of each request |
@@ -37,7 +40,7 @@ pub(crate) const HISTORY: &str = "x-quorate-history";
 const IDENTITY: &str = "x-quorate-identity";
 /// The header with the sender's applied index.
 pub(crate) const APPLIED: &str = "x-quorate-applied";
-/// The answer to all requests until the member has decided who it is.
+/// The answer to all requests until the member knows its cluster and its ID.
 const STARTING: &str = Reason::Starting.text();
 
 /// Returns the value of the header [`HISTORY`].
@@ -76,15 +79,15 @@ pub(super) fn parse_identity(headers: &HeaderMap) -> Option<Identity> {
     Identity::parse(headers.get(IDENTITY)?.as_bytes())
 }
 
-fn pass_on(lifecycle: &SharedLifecycle, greeting: Greeting, headers: &HeaderMap) {
+fn forward_greeting(lifecycle: &SharedLifecycle, greeting: Greeting, headers: &HeaderMap) {
     lifecycle.handle(Input::Greeted { greeting, identity: parse_identity(headers) });
 }
 
 impl PeerContext {
-    /// Passes a greeting to the core, also if the peer takes this member for another.
+    /// Passes a greeting to the core, even if the peer has mistaken this member for another one.
     pub(super) fn check_greeting(&self, greeting: &Greeting, headers: &HeaderMap) {
         if let Some(lifecycle) = self.lifecycle.get() {
-            pass_on(lifecycle, greeting.clone(), headers);
+            forward_greeting(lifecycle, greeting.clone(), headers);
         }
     }
 
@@ -111,8 +114,9 @@ impl PeerContext {
     }
 }
 
-/// Serves the peer ports of a member that has not decided who it is: takes greetings, and refuses
-/// everything but profiles. Returns when `connections` are drained.
+/// Serves the peer ports of a member that does not know its cluster and its ID yet: takes
+/// greetings, and refuses all requests except the exchange in `profiles.rs`. Returns when
+/// `connections` are shut down.
 pub(crate) async fn take_greetings(
     ports: Vec<Bound>,
     lifecycle: &Arc<SharedLifecycle>,
@@ -160,14 +164,14 @@ impl<G: Grpc> Router for StartingPort<G> {
         }
         let starting = self.starting.clone();
         let refuse = |headers, first, _| async move {
-            pass_on(&starting.0, parse_greeting(&headers, &first), &headers);
+            forward_greeting(&starting.0, parse_greeting(&headers, &first), &headers);
             Reason::Starting.into()
         };
         if let Some(answer) = upgrades::accept_frames(&mut request, self.budget.clone(), refuse) {
             return answer;
         }
         if let Some(greeting) = etcd::parse_greeting(request.headers()) {
-            pass_on(&self.starting.0, greeting, request.headers());
+            forward_greeting(&self.starting.0, greeting, request.headers());
         }
         let mut answer = http::Response::new(Body::new(Full::<Bytes>::from(STARTING)));
         *answer.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
@@ -184,7 +188,7 @@ impl Peer for GreetingForwarder {
     ) -> Result<Response<Refused>, Status> {
         let (metadata, _, mut envelopes) = request.into_parts();
         if let Some(first) = envelopes.message().await? {
-            pass_on(&self.0, parse_greeting(metadata.as_ref(), &first), metadata.as_ref());
+            forward_greeting(&self.0, parse_greeting(metadata.as_ref(), &first), metadata.as_ref());
         }
         Ok(Response::new(Refused { reason: STARTING.to_owned() }))
     }

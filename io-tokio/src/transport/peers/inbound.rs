@@ -1,4 +1,7 @@
 //! Receives the streams of other members.
+//!
+//! A stream carries *envelopes*, which are batches of messages. A peer has *another history* if its
+//! data comes from a different founding or restore of the cluster.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -133,7 +136,8 @@ impl PeerContext {
         if is_removed { Err(self.reason_for_removed(from)) } else { Ok(from) }
     }
 
-    /// A peer of another history only has the ID of a removed member, and must not stop for that.
+    /// Chooses the refusal for a peer with the ID of a removed member. `Removed` makes the peer
+    /// stop, so a peer of another history, which only happens to have that ID, must not get it.
     fn reason_for_removed(&self, peer: MemberId) -> Reason {
         if self.speaks_to(peer) { Reason::Removed } else { Reason::OtherHistory }
     }
@@ -164,13 +168,13 @@ impl PeerContext {
         self.note_urls(greeting);
         self.await_record(from).await;
         let mut stream = AcceptedStream::new(self, from);
-        let ended = self.take_all(from, envelope, envelopes).await;
+        let ended = self.deliver_stream(from, envelope, envelopes).await;
         stream.error = describe_end(&ended).text;
         ended
     }
 
     /// Takes the messages of an accepted stream until it ends, and returns the reason.
-    async fn take_all(
+    async fn deliver_stream(
         &self,
         from: MemberId,
         mut envelope: Envelope,
@@ -180,7 +184,7 @@ impl PeerContext {
         let mut removal = pin!(self.removal(from));
         loop {
             received.add(envelopes.size_of(&envelope) as u64);
-            self.take(from, envelope);
+            self.deliver_envelope(from, envelope);
             let next = tokio::select! {
                 biased;
                 () = removal.as_mut() => return Ok(self.reason_for_removed(from)),
@@ -199,7 +203,7 @@ impl PeerContext {
         self.check(envelope.cluster_id, envelope.from, envelope.to)
     }
 
-    fn take(&self, from: MemberId, envelope: Envelope) {
+    fn deliver_envelope(&self, from: MemberId, envelope: Envelope) {
         if !self.admits(from) {
             return;
         }

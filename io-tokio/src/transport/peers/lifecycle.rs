@@ -1,4 +1,9 @@
 //! Shares the core's [`Lifecycle`] between its task, the streams, the peer port and clients' calls.
+//!
+//! `Lifecycle` is the state machine that decides which cluster this process belongs to, and which
+//! peers it talks to. *Facts* are a read-only copy of the member's status, such as its leader and
+//! members. The *record* is the file that identifies the data directories of this member and its
+//! peers. The *autopilot* manages the membership of a cluster with `--join`.
 
 use std::sync::{Arc, MutexGuard, OnceLock, Weak};
 
@@ -46,7 +51,8 @@ impl SharedLifecycle {
         let _ = self.core.set(core);
     }
 
-    /// The state machine as it is, for the questions that come with each message.
+    /// Locks the state machine without updating its facts, for the checks that run on every
+    /// message.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Lifecycle> {
         self.machine.lock()
     }
@@ -133,7 +139,8 @@ impl PeerContext {
         self.lifecycle.get().is_none_or(|lifecycle| lifecycle.lock().speaks_to(peer))
     }
 
-    /// Waits a moment for the record of a new peer's directory, so that its first messages count.
+    /// Waits briefly until a new peer's data directory is written to the record. Until then, that
+    /// peer's messages would be dropped.
     pub(super) async fn await_record(&self, peer: MemberId) {
         let Some(lifecycle) = self.lifecycle.get() else { return };
         let waiting = async {

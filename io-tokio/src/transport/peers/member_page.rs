@@ -1,4 +1,7 @@
 //! The page `/members` of a peer port: its content, and how a member reads that of another.
+//!
+//! A Quorate member adds headers that identify its data directory and its *history*: everything
+//! that its cluster has committed since it was founded or restored.
 
 use std::time::Duration;
 
@@ -14,14 +17,14 @@ use super::greetings::{APPLIED, parse_history, parse_identity};
 use crate::address::Url;
 use crate::transport::Dialer;
 
-/// Timeout of each part of a question.
+/// Timeout of each HTTP request to another member.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Maximum size of an answer.
 pub(crate) const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The header with the ID of the cluster.
 pub(crate) const CLUSTER: &str = "x-etcd-cluster-id";
 
-/// Lists the members as etcd's members tell each other.
+/// Lists the members in the JSON format that etcd's members exchange.
 pub(crate) fn member_list(facts: &Facts) -> Value {
     let list = facts.members.iter().map(|member| {
         let mut fields = Map::new();
@@ -39,7 +42,7 @@ pub(crate) fn member_list(facts: &Facts) -> Value {
     Value::Array(list.collect())
 }
 
-/// Asks a member for the members of its cluster, and for the record of its directory.
+/// Asks a member for the members of its cluster, and for the identity of its data directory.
 pub(crate) async fn ask(dialer: &Dialer, url: &Url) -> Result<(Answer, Option<Identity>), String> {
     let late = |_| format!("no answer within {} s", ANSWER_MAX.as_secs());
     let request = timeout(ANSWER_MAX, dialer.get(url, "/members", ANSWER_BYTES_MAX));

@@ -24,9 +24,9 @@ use crate::transport::capacity::PEER_MESSAGE_BYTES_MAX;
 
 const FREE_BYTES: usize = 16 << 10;
 const USUAL_BYTES_MAX: usize = 4 << 20;
-/// Each pool is this part of the memory limit.
+/// Each pool's size is the memory limit divided by this number.
 const LIMIT_PARTS: u64 = 16;
-/// A pool holds so many of the largest requests, whatever the memory limit is.
+/// A pool holds at least this many of the largest requests, whatever the memory limit is.
 const REQUESTS_MIN: u64 = 4;
 /// A flag and a length precede each message of gRPC.
 const PREFIX_BYTES: usize = 5;
@@ -49,7 +49,8 @@ impl MessageBudget {
         Self::with_pools(part.max(needed).min(most) as usize)
     }
 
-    /// The budget of a member that takes only greetings.
+    /// The budget of a member that is still starting, and reads only the first frame of each
+    /// stream, in which the sender identifies itself.
     pub(super) fn for_greetings() -> Self {
         Self::with_pools(USUAL_BYTES_MAX)
     }
@@ -69,7 +70,7 @@ impl MessageBudget {
         Reservation { budget: self.clone(), free_bytes: 0, held: None }
     }
 
-    /// Makes the messages of a gRPC call count.
+    /// Wraps the body of a gRPC call, so that its messages are charged to this budget.
     pub(super) fn watch_call(&self, body: Incoming) -> BudgetedCall {
         let reservation = self.for_request();
         BudgetedCall { body, reservation, prefix: Vec::new(), missing_bytes: 0, stall: None }
@@ -85,7 +86,8 @@ pub(super) struct Reservation {
 }
 
 impl Reservation {
-    /// Exchanges its room for that of a message of this size.
+    /// Releases the bytes that are held, and reserves `bytes` for a message. Fails if the pool has
+    /// no room.
     pub(super) fn resize(&mut self, bytes: usize) -> Result<(), String> {
         self.held = None;
         if bytes <= self.free_bytes {
@@ -111,7 +113,7 @@ pub(super) struct BudgetedCall {
     reservation: Reservation,
     /// The part of the next prefix that has arrived.
     prefix: Vec<u8>,
-    /// The rest of the current message.
+    /// Bytes of the current message that have not arrived yet.
     missing_bytes: usize,
     stall: Option<Pin<Box<Sleep>>>,
 }

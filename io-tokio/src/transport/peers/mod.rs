@@ -11,11 +11,11 @@
 //! - Votes and heartbeats have a connection of their own; appends and snapshots cannot delay them.
 //! - Messages that wait for a connection are dropped if connecting fails, since raft repeats them.
 //!   Only forwarded proposals and read requests, which nothing repeats, are kept.
-//! - Messages for another cluster or another member are refused, and those of another history
-//!   dropped.
+//! - Messages for another cluster or another member are refused, and those of another history (a
+//!   different founding or restore of the cluster) are dropped.
 //!
-//! A stream consists of `frames.rs`, or is a call of gRPC if the other member cannot upgrade its
-//! connection. etcd's members are spoken to in their own protocol, in `etcd/`.
+//! A stream uses the frames of `frames.rs`, or is a gRPC call if the other member cannot upgrade
+//! its connection. etcd's members are spoken to in their own protocol, in `etcd/`.
 //!
 //! Deliberately absent: compression, acknowledgements (raft has its own).
 //!
@@ -146,6 +146,7 @@ pub struct MemberIdentity {
 pub struct PeerContext {
     identity: MemberIdentity,
     metrics: Arc<Metrics>,
+    /// The core's inbox and snapshots, which `Peers::attach` sets once the member is open.
     ends: SetOnce<OpenMemberParts>,
     /// Removed members, which get [`protocol::Reason::Removed`] as their only answer.
     removed: watch::Sender<BTreeSet<MemberId>>,
@@ -196,7 +197,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Creates it without peers; the streams will run on that runtime.
+    /// Creates the sender without any peers; the streams will run on that runtime.
     pub fn new(
         identity: MemberIdentity,
         metrics: Arc<Metrics>,
@@ -265,7 +266,7 @@ impl Peers {
         self.context.runs_etcd(member)
     }
 
-    /// Forgets those that run etcd and are no members any more.
+    /// Drops members that have left the cluster from the list of those that run etcd.
     pub async fn forget_removed_members(&self) {
         self.context.forget_removed_members().await;
     }
@@ -317,7 +318,7 @@ impl Transport for Peers {
         let sent = match class {
             Class::Urgent => queues.urgent.try_send(message),
             Class::Bulk => queues.bulk.try_send(message),
-            // Announcements are sent only with their snapshot.
+            // A `MsgSnap` is sent only together with its snapshot, by `send_snapshot`.
             Class::Snapshot => return,
         };
         if sent.is_err() {
@@ -337,7 +338,7 @@ impl Transport for Peers {
         };
         let urls = queues.urls.clone();
         let snapshots = ends.snapshots.clone();
-        let shipment = SnapshotTransfer { to, announce, snapshot };
+        let transfer = SnapshotTransfer { to, announce, snapshot };
         let context = context.clone();
         self.routes.runtime.spawn(async move {
             let under_way = context.metrics.network.snapshot_to(to);
@@ -350,9 +351,9 @@ impl Transport for Peers {
             }
             let sending = async {
                 let Some(url) = etcds_url else {
-                    return snapshot::send(&context, &urls, shipment, snapshots).await;
+                    return snapshot::send(&context, &urls, transfer, snapshots).await;
                 };
-                let SnapshotTransfer { to, announce, snapshot } = shipment;
+                let SnapshotTransfer { to, announce, snapshot } = transfer;
                 etcd::send_snapshot(&context, to, url, announce, snapshot).await
             };
             // The leader sends that member nothing until it has a result.

@@ -1,4 +1,7 @@
 //! One stream to one peer: connects, sends queued messages, and reconnects.
+//!
+//! Messages are sent in batches called *envelopes*. The first envelope of a stream is the
+//! *greeting*, which only identifies this member.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -29,12 +32,13 @@ use crate::transport::dial::{DialError, innermost, parse_url};
 
 /// Pause after the first failure; it doubles.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
-/// That pause after a stream that has lasted: an election may wait for the next attempt's result.
+/// The first pause after an established stream breaks. It is short, because an election may wait
+/// for the result of the next attempt.
 const PAUSE_AFTER_LOSS: Duration = Duration::from_millis(1);
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// The attempts to connect for which proposals wait: about a second after a connection is lost.
-/// Later, their callers may have gone.
+/// Forwarded proposals are kept for this number of attempts to connect, which take about a second
+/// after a connection is lost. After that, their callers may have gone.
 const KEPT_ATTEMPTS_MAX: u32 = 9;
 
 /// Sends one class of messages to one peer.
@@ -47,7 +51,7 @@ pub(super) struct Outbound {
     failures: Count,
 }
 
-/// A way to a member, in the protocol that it speaks.
+/// A connection to a member, in the protocol that it speaks.
 enum Connection {
     Frames(upgrades::UpgradedIo, Version),
     Grpc(Channel),
@@ -91,7 +95,8 @@ impl Outbound {
         let mut batch = Vec::with_capacity(ENVELOPE_MESSAGES_MAX);
         let mut kept_attempts = 0;
         for url in self.urls.iter().cycle() {
-            // A removed member that is greeted once more logs that it belongs to the cluster.
+            // Update the routes first, which closes the queue if the peer was removed. A removed
+            // member that is greeted once more would log that it belongs to the cluster.
             self.context.lifecycle.get().inspect(|lifecycle| lifecycle.refresh());
             if queue.is_closed() {
                 return;
@@ -122,7 +127,8 @@ impl Outbound {
             let Some(failure) = self.describe(url, end) else { return };
             // A failure that outlasts the peer's start is logged once more, as a warning.
             if logged.replace(failure.is_expected) != Some(failure.is_expected) {
-                // The next attempt does not wait for it.
+                // Logging may query the peer, so it runs in a task that does not delay the next
+                // attempt.
                 tokio::spawn(failure.log(Arc::clone(&self.context)));
             }
             if kept_attempts == KEPT_ATTEMPTS_MAX {
@@ -130,7 +136,7 @@ impl Outbound {
                 batch.clear();
             }
             kept_attempts = if batch.is_empty() { 0 } else { kept_attempts + 1 };
-            self.forget(queue, &mut batch);
+            self.drop_stale_messages(queue, &mut batch);
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
@@ -143,7 +149,7 @@ impl Outbound {
         let has_answered =
             matches!(end, StreamEnd::Refused(_) | StreamEnd::Unreached(DialError::Silent(_)));
         // The port of a member that starts is open. It refuses streams, closes them, or is late.
-        let fits_a_start = match &end {
+        let may_be_caused_by_start = match &end {
             StreamEnd::Refused(refused) => refused.text == Reason::Starting.text(),
             StreamEnd::Unreached(DialError::Address(_) | DialError::Unreachable(_)) => false,
             _ => true,
@@ -158,7 +164,7 @@ impl Outbound {
                 (format!("member {name} refused this member's messages"), refused.text)
             }
         };
-        if !fits_a_start {
+        if !may_be_caused_by_start {
             self.context.log.end_start(to);
         }
         let is_expected = self.context.log.may_be_starting(to);
@@ -213,7 +219,8 @@ impl Outbound {
         batch: &mut Vec<PeerMessage>,
     ) -> StreamEnd {
         let (input, output) = tokio::io::split(wire);
-        // A task of its own is not polled for each message that is sent. It ends with this set.
+        // The reader has its own task, so that it is not polled for each message that is sent.
+        // Dropping the `JoinSet` ends that task.
         let mut reading = JoinSet::new();
         reading.spawn(async move {
             let refusal = catch_task("peer stream", version.read_refusal(input)).await;
@@ -258,14 +265,18 @@ impl Outbound {
         match link.run(url, queue, batch).await {
             None => StreamEnd::QueueClosed,
             Some(end) if end.reason() == Reason::Removed => StreamEnd::Refused(end),
-            // It was never really open.
+            // A link that ends this soon counts as refused, so that the pause keeps growing.
             Some(end) if begun.elapsed() < PAUSE_MAX => StreamEnd::Refused(end),
             Some(end) => StreamEnd::Broken(end.text),
         }
     }
 
     /// Drops queued messages that would be stale once there is a connection; keeps the others.
-    fn forget(&self, queue: &mut mpsc::Receiver<PeerMessage>, kept: &mut Vec<PeerMessage>) {
+    fn drop_stale_messages(
+        &self,
+        queue: &mut mpsc::Receiver<PeerMessage>,
+        kept: &mut Vec<PeerMessage>,
+    ) {
         let is_kept = |one: &PeerMessage| one.message.as_ref().is_some_and(stays_valid);
         let waiting = std::iter::from_fn(|| queue.try_recv().ok());
         let all: Vec<PeerMessage> = std::mem::take(kept).into_iter().chain(waiting).collect();

@@ -29,7 +29,7 @@ const START_MAX: Duration = Duration::from_secs(20);
 pub(super) struct StreamLog {
     /// Open streams of each member.
     open: Mutex<BTreeMap<MemberId, usize>>,
-    /// A refused member tries again at once.
+    /// Limits the log lines about refused streams, because a refused member tries again at once.
     refused: Mutex<LastLogged<(u64, Reason)>>,
     /// Members that could not be reached, and are not known to speak HTTP/2 since.
     unreachable: Mutex<BTreeSet<MemberId>>,
@@ -46,7 +46,7 @@ impl StreamLog {
         new_peers.insert(peer, Instant::now());
     }
 
-    /// Notes a failure that no start explains.
+    /// Stops treating the peer as starting, after a failure that a slow start cannot explain.
     pub(super) fn end_start(&self, peer: MemberId) {
         self.new_peers.lock().remove(&peer);
     }
@@ -56,7 +56,7 @@ impl StreamLog {
     }
 }
 
-/// A stream that another member opened. Its begin and its end are logged.
+/// A stream that another member opened. Its start and its end are logged.
 pub(super) struct AcceptedStream<'a> {
     context: &'a PeerContext,
     from: MemberId,
@@ -70,7 +70,7 @@ impl<'a> AcceptedStream<'a> {
         Self::of_kind(context, from, STREAM)
     }
 
-    /// Likewise, for a stream that this member opened to read from it.
+    /// Like `new`, for a stream that this member opened to read from an etcd member.
     pub(super) fn of_kind(context: &'a PeerContext, from: MemberId, kind: &'static str) -> Self {
         let mut open = context.log.open.lock();
         let streams = open.entry(from).or_default();
@@ -180,7 +180,7 @@ pub(super) struct Failure {
     pub(super) error: String,
     /// Whether a server answered, which may belong to another cluster.
     pub(super) has_answered: bool,
-    /// Whether a sound start of the peer explains it.
+    /// Whether the failure is normal for a peer that is still starting.
     pub(super) is_expected: bool,
 }
 
@@ -222,7 +222,8 @@ impl Failure {
     }
 }
 
-/// The cluster of the server at that URL, if it is another one. An etcd member tells it as well.
+/// The cluster of the server at that URL, if it is another one. This also works with an etcd
+/// member.
 async fn other_cluster(context: &PeerContext, url: &str) -> Option<ClusterId> {
     let (running, _) = ask(&context.dialer, &Url::parse(url).ok()?).await.ok()?;
     let is_known = !running.members.is_empty();

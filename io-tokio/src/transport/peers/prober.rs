@@ -4,7 +4,8 @@
 //! GET /raft/probing  -->  {"OK":true,"Now":"2026-01-02T15:04:05.999999999Z"}
 //! ```
 //!
-//! A clock counts as wrong by the part that the time of the answer's journey cannot explain.
+//! Clock drift is the part of the difference between the two clocks that the round-trip time cannot
+//! explain.
 //!
 //! See etcd v3.7.1 `server/etcdserver/api/rafthttp/probing_status.go`
 
@@ -81,6 +82,8 @@ impl Peers {
 }
 
 impl PeerContext {
+    /// Records and logs the outcome of a probe. The flag in the keys of `logged` is true for clock
+    /// drift, and false for a failed probe.
     fn note_probe(
         &self,
         member: MemberId,
@@ -141,12 +144,13 @@ async fn ask(context: &PeerContext, url: &str) -> Result<Probe, String> {
     let took = since.elapsed();
     let parsed = serde_json::from_slice::<Answer>(answer.body()).ok();
     let now = parsed.and_then(|answer| OffsetDateTime::parse(&answer.now, &Rfc3339).ok());
-    // Releases before this page was added answer that there is none.
+    // Releases that lack this page answer with an error status.
     let now = now.filter(|_| answer.status() == StatusCode::OK);
     Ok(Probe { took, drift: now.map(|now| drift(now, sent, took)) })
 }
 
-/// How far `now` is outside the time in which it must have been read.
+/// How far the peer's time `now` lies outside the interval from `sent` to `sent + took`, in which
+/// the peer must have read its clock.
 fn drift(now: OffsetDateTime, sent: OffsetDateTime, took: Duration) -> Duration {
     let outside = if now < sent { sent - now } else { now - sent - took };
     Duration::try_from(outside).unwrap_or_default()

@@ -1,5 +1,8 @@
 //! Carries the autopilot's one exchange: a machine posts its profile to a peer port, and gets the
 //! profile of the machine there.
+//!
+//! The *autopilot* manages the membership of a cluster with `--join`. A *profile* is a machine's
+//! description of itself for the autopilot. It has nothing to do with CPU profiles.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +26,8 @@ use crate::transport::dial::send_request;
 
 pub(crate) const PATH: &str = "/quorate/profile";
 const PROFILE_BYTES_MAX: usize = 64 << 10;
-/// Most addresses of one name that are asked. The core keeps fewer, and notices that.
+/// Most addresses of one name that are asked. The core keeps fewer replies than this, so it can
+/// tell that there were too many.
 const ADDRESSES_MAX: usize = 64;
 const NO_MEMBER: &str =
     "this is not the peer port of a member, or a proxy does not pass the request on to one";

@@ -15,8 +15,9 @@
 //! | a message to the sender | [`Reply`] | skips that frame |
 //!
 //! Invariants
-//! - A number is never used again with another meaning.
-//! - A repeated message is at most as deep as raft's entries: the reader bounds fields to there.
+//! - A protobuf tag or enum value is never used again with another meaning.
+//! - No repeated message is nested deeper than raft's entries, because the frame reader limits the
+//!   number of fields only down to that depth.
 
 use prost::{Enumeration, Message, Oneof};
 use quorate_proto::peer::{Answer, Ask, ChangeRefusal, ChangeRequest, Correction, Report};
@@ -25,7 +26,7 @@ use quorate_proto::raftpb;
 /// A frame from the member that has connected.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Envelope {
-    /// Only that of the first envelope counts.
+    /// Only the greeting in a stream's first envelope is used.
     #[prost(message, optional, tag = "1")]
     pub(super) greeting: Option<Greeting>,
     #[prost(message, repeated, tag = "2")]
@@ -90,22 +91,23 @@ pub(super) struct Suspicion {
     pub(super) may_stand: bool,
 }
 
-/// The facts that a sender adds to a suspicion, an append, a heartbeat or a response.
+/// Extra information that a sender adds to a suspicion, an append, a heartbeat or a response.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Hints {
-    /// Its `--leader-priority`.
+    /// The sender's `--leader-priority`.
     #[prost(sint64, tag = "1")]
     pub(super) priority: i64,
-    /// Whether it should not lead now, whatever its priority is.
+    /// Whether the sender should not lead now, whatever its priority is.
     #[prost(bool, tag = "2")]
     pub(super) is_unfit: bool,
     /// With a heartbeat: the last entry that all members have.
     #[prost(uint64, tag = "3")]
     pub(super) shared_index: u64,
-    /// With the response to a heartbeat: the short ID of a voter that it cannot reach, or 0.
+    /// With the response to a heartbeat: the short ID of a voter that the sender cannot reach, or
+    /// 0.
     #[prost(uint64, tag = "4")]
     pub(super) unreached_voter: u64,
-    /// With the response to an append: it has no watchers, so its appends may be batched.
+    /// With the response to an append: the sender has no watchers, so appends to it may be batched.
     #[prost(bool, tag = "5")]
     pub(super) is_unwatched: bool,
     /// With an append: the fingerprint of the entry before it, or 0.

@@ -53,8 +53,9 @@ impl Routes {
         let context = &self.context;
         let current = self.queues.load();
         let routes = book.routes();
-        // A stream greets only once.
-        let has_moved =
+        // A stream sends this member's URLs only in its first message. So if they have changed, all
+        // streams must be opened again.
+        let own_urls_changed =
             *context.own_urls.swap(Arc::new(book.own_urls().to_vec())) != book.own_urls();
         context.urls.store(Arc::new(routes.clone()));
         context.accepted.retain(|member| routes.contains_key(&member));
@@ -62,7 +63,9 @@ impl Routes {
             .into_iter()
             .filter(|(_, urls)| !urls.is_empty())
             .map(|(member, urls)| match current.get(&member) {
-                Some(queues) if *queues.urls == *urls && !has_moved => (member, queues.clone()),
+                Some(queues) if *queues.urls == *urls && !own_urls_changed => {
+                    (member, queues.clone())
+                }
                 _ => (member, self.open(member, urls)),
             })
             .collect();
@@ -72,7 +75,8 @@ impl Routes {
         self.queues.store(Arc::new(next));
     }
 
-    /// Whether the membership has that peer. One that has only greeted has a route, too.
+    /// Whether the membership has that peer. Having a route is not enough: a peer that has only
+    /// connected and named its URLs has one, too.
     pub(super) fn is_member(&self, peer: MemberId) -> bool {
         self.book.lock().is_member(peer)
     }

@@ -6,8 +6,9 @@
 //! Install: header (2 skipped), chunk 3, ... end
 //! ```
 //!
-//! Reading rows blocks, so it runs outside the peer thread, at most a few chunks ahead. A pinned
-//! snapshot always gives the same chunks, so none are kept for another attempt.
+//! Reading rows blocks, so it runs outside the peer thread, at most a few chunks ahead. A snapshot
+//! is an immutable state of the store, and always gives the same chunks, so none are kept for
+//! another attempt.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,7 @@ use super::PeerContext;
 use crate::transport::Dialer;
 use crate::transport::capacity::CHUNKS_AHEAD_MAX;
 
-/// A snapshot is given up after so many attempts in a row without progress.
+/// A snapshot is abandoned after this number of attempts in a row without progress.
 const IDLE_TRIES_MAX: u32 = 6;
 /// Pause before the first of these attempts; it doubles.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -41,16 +42,16 @@ pub trait Snapshots: Send + Sync {
     /// Returns a snapshot as chunks, the header first. The same snapshot gives the same chunks.
     fn chunks(&self, header: SnapshotHeader, snapshot: Arc<dyn StateRead>) -> Chunks;
 
-    /// Receives a snapshot, the header first, and delivers its announcement once the snapshot is
-    /// complete and stored. If the chunks end without an end mark, the sender has given up. The
-    /// error is the reason.
+    /// Receives a snapshot, the header first, and delivers its announcement (Raft's `MsgSnap`) once
+    /// the snapshot is complete and stored. If the chunks end without an end mark, the sender has
+    /// given up. The error is the reason.
     fn receive(
         &self,
         from: MemberId,
         chunks: &mut dyn Iterator<Item = SnapshotChunk>,
     ) -> Result<(), String>;
 
-    /// Receives the database that an etcd member sends in pieces behind `announce`, which is
+    /// Receives the database that an etcd member sends in pieces after `announce`, which is
     /// delivered once the snapshot is stored. The error is the reason.
     fn receive_database(
         &self,
@@ -74,33 +75,33 @@ enum TransferError {
     /// Another attempt would fail as well.
     Final(String),
     /// The stream broke, or the receiver is not ready; another attempt may succeed.
-    Passing(String),
+    Transient(String),
 }
 
 /// Sends a snapshot; the error is the reason.
 pub(super) async fn send(
     context: &PeerContext,
     urls: &[String],
-    shipment: SnapshotTransfer,
+    transfer: SnapshotTransfer,
     snapshots: Arc<dyn Snapshots>,
 ) -> Result<(), String> {
     let mut header = SnapshotHeader {
         cluster_id: context.identity.cluster.get(),
         from: context.identity.member.get(),
-        to: shipment.to.get(),
-        announce: Some(shipment.announce),
+        to: transfer.to.get(),
+        announce: Some(transfer.announce),
         snapshot: rand::random(),
         skipped: 0,
     };
     let channel = dial_any(&context.dialer, urls).await?;
-    let mut outcome = install(channel, &header, &shipment.snapshot, &snapshots).await;
+    let mut outcome = install(channel, &header, &transfer.snapshot, &snapshots).await;
     let mut idle_tries = 0;
     let mut pause = PAUSE_MIN;
     loop {
         let reason = match outcome {
             Ok(()) => return Ok(()),
             Err(TransferError::Final(reason)) => return Err(reason),
-            Err(TransferError::Passing(reason)) => reason,
+            Err(TransferError::Transient(reason)) => reason,
         };
         if idle_tries == IDLE_TRIES_MAX {
             return Err(reason);
@@ -108,18 +109,18 @@ pub(super) async fn send(
         tokio::time::sleep(pause).await;
         idle_tries = idle_tries + 1;
         pause = pause * 2;
-        outcome = match take_up(&context.dialer, urls, &mut header).await {
-            Ok((channel, has_more)) => {
-                if has_more {
+        outcome = match prepare_resume(&context.dialer, urls, &mut header).await {
+            Ok((channel, has_progress)) => {
+                if has_progress {
                     idle_tries = 0;
                     pause = PAUSE_MIN;
                 }
-                tracing::info!("remote-peer-id" = %shipment.to,
-                    "remote-peer-name" = context.names.name(shipment.to), reason, header.skipped,
+                tracing::info!("remote-peer-id" = %transfer.to,
+                    "remote-peer-name" = context.names.name(transfer.to), reason, header.skipped,
                     "resuming a database snapshot whose connection broke");
-                install(channel, &header, &shipment.snapshot, &snapshots).await
+                install(channel, &header, &transfer.snapshot, &snapshots).await
             }
-            Err(setback) => Err(setback),
+            Err(error) => Err(error),
         };
     }
 }
@@ -135,34 +136,34 @@ async fn dial_any(dialer: &Dialer, urls: &[String]) -> Result<Channel, String> {
     Err(reason)
 }
 
-/// Asks how many chunks have arrived, and notes that in the header. Returns whether there was
-/// progress.
-async fn take_up(
+/// Asks how many chunks have arrived, and notes that in the header. Returns a new connection, and
+/// whether the receiver has more chunks than at the last attempt.
+async fn prepare_resume(
     dialer: &Dialer,
     urls: &[String],
     header: &mut SnapshotHeader,
 ) -> Result<(Channel, bool), TransferError> {
-    let channel = dial_any(dialer, urls).await.map_err(TransferError::Passing)?;
+    let channel = dial_any(dialer, urls).await.map_err(TransferError::Transient)?;
     let stand = PeerClient::new(channel.clone()).resume(header.clone()).await;
-    let chunks = stand.map_err(|status| setback(&status))?.into_inner().chunks;
+    let chunks = stand.map_err(|status| classify_error(&status))?.into_inner().chunks;
     if chunks < header.skipped {
         return Err(TransferError::Final(
             "the receiver has discarded the part that was sent; a new snapshot follows".to_owned(),
         ));
     }
-    let has_more = chunks > header.skipped;
+    let has_progress = chunks > header.skipped;
     header.skipped = chunks;
-    Ok((channel, has_more))
+    Ok((channel, has_progress))
 }
 
 /// Errors of the receiver are final; all others come from the connection.
-fn setback(status: &Status) -> TransferError {
+fn classify_error(status: &Status) -> TransferError {
     let reason = status.message().to_owned();
     match status.code() {
         Code::Aborted | Code::FailedPrecondition | Code::InvalidArgument => {
             TransferError::Final(reason)
         }
-        _ => TransferError::Passing(reason),
+        _ => TransferError::Transient(reason),
     }
 }
 
@@ -186,11 +187,12 @@ async fn install(
     if let Ok(Err(fault)) = reading.await {
         return Err(TransferError::Final(fault.what));
     }
-    answer.map(|_| ()).map_err(|status| setback(&status))
+    answer.map(|_| ()).map_err(|status| classify_error(&status))
 }
 
-/// Sends the chunks; ends without an end mark if the receiver is gone or the store fails. The
-/// receiver then gives up the snapshot, which it would keep if the stream broke.
+/// Sends the chunks; ends without an end mark if the receiver is gone or the store fails. A stream
+/// that ends cleanly makes the receiver discard the partial snapshot, whereas a broken stream makes
+/// it keep that part.
 fn read(
     snapshot: Chunks,
     skipped: u64,
@@ -198,8 +200,9 @@ fn read(
 ) -> Result<(), StorageFault> {
     for (number, chunk) in (0..).zip(snapshot) {
         let chunk = chunk?;
-        let is_there = (1..=skipped).contains(&number);
-        if !is_there && chunks.blocking_send(chunk).is_err() {
+        // Chunk 0 is the header, which is always sent.
+        let is_received = (1..=skipped).contains(&number);
+        if !is_received && chunks.blocking_send(chunk).is_err() {
             break;
         }
     }

@@ -36,21 +36,21 @@ enum ReceiverState {
     #[default]
     Free,
     /// A stream is sending it.
-    Taken(Name),
+    Taken(SnapshotId),
     /// Its stream broke.
     Parked(PartialSnapshot),
 }
 
 /// Identifies a snapshot: the sender, and the number that it chose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Name {
+struct SnapshotId {
     from: MemberId,
     snapshot: u64,
 }
 
 /// A partly received snapshot.
 struct PartialSnapshot {
-    name: Name,
+    name: SnapshotId,
     /// Chunks received after the header.
     count: u64,
     chunks: mpsc::Sender<SnapshotChunk>,
@@ -64,9 +64,9 @@ impl SnapshotReceiver {
 
     /// How many chunks of a snapshot were received before its stream broke.
     pub(super) fn stand(&self, from: MemberId, header: &SnapshotHeader) -> Result<u64, Status> {
-        let name = Name { from, snapshot: header.snapshot };
+        let name = SnapshotId { from, snapshot: header.snapshot };
         match &*self.place() {
-            ReceiverState::Parked(arrival) if arrival.name == name => Ok(arrival.count),
+            ReceiverState::Parked(partial) if partial.name == name => Ok(partial.count),
             place if place.is_taken_by(name) => {
                 Err(Status::unavailable("the previous stream of this snapshot is still open"))
             }
@@ -81,14 +81,14 @@ impl SnapshotReceiver {
         header: SnapshotHeader,
         mut stream: Streaming<SnapshotChunk>,
     ) -> Result<(), Status> {
-        let mut incoming = SnapshotStream { receiver: self.clone(), arrival: None };
-        let arrival = self.begin(from, header).await?;
-        let arrival = incoming.arrival.insert(arrival);
+        let mut incoming = SnapshotStream { receiver: self.clone(), partial: None };
+        let partial = self.begin(from, header).await?;
+        let partial = incoming.partial.insert(partial);
         while let Some(chunk) = stream.message().await? {
-            if arrival.chunks.send(chunk).await.is_err() {
+            if partial.chunks.send(chunk).await.is_err() {
                 break;
             }
-            arrival.count += 1;
+            partial.count += 1;
         }
         incoming.finish().await
     }
@@ -98,17 +98,17 @@ impl SnapshotReceiver {
         from: MemberId,
         header: SnapshotHeader,
     ) -> Result<PartialSnapshot, Status> {
-        let name = Name { from, snapshot: header.snapshot };
+        let name = SnapshotId { from, snapshot: header.snapshot };
         // A parked snapshot is either continued now, or given up.
         let parked = match std::mem::replace(&mut *self.place(), ReceiverState::Taken(name)) {
-            ReceiverState::Parked(arrival) => Some(arrival),
+            ReceiverState::Parked(partial) => Some(partial),
             ReceiverState::Free | ReceiverState::Taken(_) => None,
         };
         match parked {
-            Some(arrival) if arrival.name == name && arrival.count == header.skipped => {
-                return Ok(arrival);
+            Some(partial) if partial.name == name && partial.count == header.skipped => {
+                return Ok(partial);
             }
-            Some(arrival) => arrival.give_up().await,
+            Some(partial) => partial.discard().await,
             None => {}
         }
         if header.skipped > 0 {
@@ -118,7 +118,7 @@ impl SnapshotReceiver {
         Ok(self.open(name, header))
     }
 
-    fn open(&self, name: Name, header: SnapshotHeader) -> PartialSnapshot {
+    fn open(&self, name: SnapshotId, header: SnapshotHeader) -> PartialSnapshot {
         let (chunks, mut received) = mpsc::channel(CHUNKS_AHEAD_MAX);
         let snapshots = self.snapshots.clone();
         let writing = tokio::task::spawn_blocking(move || {
@@ -130,17 +130,17 @@ impl SnapshotReceiver {
     }
 
     /// Keeps a snapshot whose stream broke, for a while.
-    fn park(self: Arc<Self>, arrival: PartialSnapshot) {
-        let name = arrival.name;
-        let count = arrival.count;
+    fn park(self: Arc<Self>, partial: PartialSnapshot) {
+        let name = partial.name;
+        let count = partial.count;
         let mut place = self.place();
-        // If not, another snapshot has come meanwhile.
+        // If the state names another snapshot, that one has replaced this one meanwhile.
         if !place.is_taken_by(name) {
             return;
         }
-        *place = ReceiverState::Parked(arrival);
+        *place = ReceiverState::Parked(partial);
         drop(place);
-        let is_still = move |place: &ReceiverState| match place {
+        let is_still_parked = move |place: &ReceiverState| match place {
             ReceiverState::Parked(it) => it.name == name && it.count == count,
             _ => false,
         };
@@ -148,7 +148,7 @@ impl SnapshotReceiver {
         runtime.spawn(async move {
             tokio::time::sleep(PARKED_MAX).await;
             let mut place = self.place();
-            if is_still(&place) {
+            if is_still_parked(&place) {
                 *place = ReceiverState::Free;
             }
         });
@@ -160,14 +160,14 @@ impl SnapshotReceiver {
 }
 
 impl ReceiverState {
-    fn is_taken_by(&self, name: Name) -> bool {
+    fn is_taken_by(&self, name: SnapshotId) -> bool {
         matches!(self, Self::Taken(taken) if *taken == name)
     }
 }
 
 impl PartialSnapshot {
-    /// Gives up the snapshot.
-    async fn give_up(self) {
+    /// Discards the partial snapshot, and waits for its writing thread to end.
+    async fn discard(self) {
         drop(self.chunks);
         // The result does not matter: the snapshot was cut off.
         let _ = self.writing.await;
@@ -178,13 +178,13 @@ impl PartialSnapshot {
 /// breaks, the snapshot is parked.
 struct SnapshotStream {
     receiver: Arc<SnapshotReceiver>,
-    arrival: Option<PartialSnapshot>,
+    partial: Option<PartialSnapshot>,
 }
 
 impl SnapshotStream {
     /// Ends the snapshot after its last chunk.
     async fn finish(mut self) -> Result<(), Status> {
-        let Some(PartialSnapshot { name, chunks, writing, .. }) = self.arrival.take() else {
+        let Some(PartialSnapshot { name, chunks, writing, .. }) = self.partial.take() else {
             return Ok(());
         };
         drop(chunks);
@@ -202,8 +202,8 @@ impl SnapshotStream {
 
 impl Drop for SnapshotStream {
     fn drop(&mut self) {
-        if let Some(arrival) = self.arrival.take() {
-            self.receiver.clone().park(arrival);
+        if let Some(partial) = self.partial.take() {
+            self.receiver.clone().park(partial);
         }
     }
 }

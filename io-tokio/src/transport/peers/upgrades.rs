@@ -7,10 +7,12 @@
 //! ```
 //!
 //! A member that does not know a protocol answers with another status. The caller then tries the
-//! one before it. A request names only one, because 0.1.1 compares the whole header.
+//! next older protocol. A request names only one protocol, because release 0.1.1 compares the whole
+//! header.
 //!
 //! HTTP/2 without an upgrade comes last, for frames and snapshots alike. A proxy may accept it and
-//! pass calls on over HTTP/1.1, where they fail. So it counts only once a member has answered.
+//! pass calls on over HTTP/1.1, where they fail. So such a connection is used only after a member
+//! has answered a test call on it.
 
 use std::time::{Duration, Instant};
 
@@ -116,7 +118,8 @@ pub(super) async fn dial_frames(
     Ok((dial(dialer, url, version.name(), headers).await?, version))
 }
 
-/// Opens a connection for gRPC calls to a member, on the way that its frames take.
+/// Opens a connection for gRPC calls to a member, by an upgrade if possible, so that it passes the
+/// same proxies as frames do.
 pub(super) async fn channel(dialer: &Dialer, url: &str) -> Result<Channel, DialError> {
     let parsed = parse_url(url)?;
     let wire = match dial(dialer, &parsed, GRPC, HeaderMap::new()).await {
@@ -212,7 +215,8 @@ async fn receive<F: Future<Output = Refused>>(
         Ok(Err(fault)) => fault.into(),
         Err(_) => return,
     };
-    // To close a connection with unread bytes resets it, which can overtake the refusal.
+    // Closing a connection with unread bytes resets it, and the reset can overtake the refusal. So
+    // wait before closing.
     if let Ok(Ok(_)) = timeout(REFUSAL_TIMEOUT, version.send_refusal(&mut writer, refused)).await {
         tokio::time::sleep(REFUSAL_TIMEOUT).await;
     }

@@ -1,7 +1,8 @@
 //! Converts between the typed [protocol](super::protocol) and the encodings of version 1.
 //!
 //! Version 1 consists of the public types of `quorate-proto`, which cannot grow. Members of 0.1.1
-//! send them in frames, earlier ones by gRPC, and the core's interface has them, too.
+//! send them in frames, earlier ones by gRPC, and the core uses them in its interface, too. An
+//! *envelope* is a batch of messages, and a *greeting* names the two ends of a stream.
 //!
 //! | Version 2 | Version 1 |
 //! |---|---|
@@ -127,7 +128,7 @@ impl<R: AsyncRead + Unpin> EnvelopeReader<R> {
         Self { frames: FrameReader::new(input), version, greeting: None }
     }
 
-    /// Makes its frames count in that budget.
+    /// Charges the memory of arriving frames to that budget.
     pub(super) fn within(mut self, budget: &MessageBudget) -> Self {
         self.frames.reservation = Some(budget.for_connection());
         self

@@ -1,4 +1,5 @@
-//! Streams that etcd's members have opened here, into which their messages are written.
+//! Streams that etcd's members have opened at this member. In etcd's protocol the receiver opens a
+//! stream, so this member writes its messages to those members into the HTTP responses.
 
 use std::collections::BTreeMap;
 
@@ -28,16 +29,17 @@ impl AcceptedStreams {
     pub(super) fn open(&self, to: MemberId, kind: StreamKind) -> Body {
         let (frames, waiting) = mpsc::channel(ENVELOPES_AHEAD_MAX);
         self.open.lock().insert((to, kind), frames);
-        let mut signs = interval(HEARTBEAT_INTERVAL);
-        signs.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let stream = unfold((waiting, signs), move |(mut waiting, mut signs)| async move {
-            let frame = tokio::select! {
-                biased;
-                frame = waiting.recv() => frame?,
-                _ = signs.tick() => kind.heartbeat(),
-            };
-            Some((Ok::<_, Status>(Frame::data(frame)), (waiting, signs)))
-        });
+        let mut heartbeats = interval(HEARTBEAT_INTERVAL);
+        heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let stream =
+            unfold((waiting, heartbeats), move |(mut waiting, mut heartbeats)| async move {
+                let frame = tokio::select! {
+                    biased;
+                    frame = waiting.recv() => frame?,
+                    _ = heartbeats.tick() => kind.heartbeat(),
+                };
+                Some((Ok::<_, Status>(Frame::data(frame)), (waiting, heartbeats)))
+            });
         Body::new(StreamBody::new(stream))
     }
 

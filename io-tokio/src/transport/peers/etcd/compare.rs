@@ -1,5 +1,6 @@
 //! Compares this member's keys with those of the others each minute, while some run etcd. A member
-//! that a majority contradicts stops serving. Members of Quorate alone compare digests instead.
+//! that a majority contradicts stops serving. A cluster without etcd members does not need this:
+//! its members compare a running hash of all writes.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ const CATCH_UP: Duration = Duration::from_secs(1);
 /// Timeout of a member's hash, for which it reads all its keys.
 const HASH_MAX: Duration = Duration::from_secs(50);
 
-/// The hash of all keys up to a revision, and since which compaction.
+/// The hash of all keys up to a revision, and the compaction revision from which the hash starts.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
 pub(super) struct KeysHash {
     pub(super) hash: u32,
@@ -58,8 +59,8 @@ enum Comparison {
     Outvoted,
 }
 
-/// Compares with the hashes of all other voting members; `None` for one that gave none. They count
-/// only if both sides have compacted alike.
+/// Compares `own` with the hashes of all other voting members, in which `None` stands for a missing
+/// answer. Two hashes are comparable only if they have the same compaction revision.
 fn compare(own: KeysHash, others: &[Option<KeysHash>], voters: usize) -> Comparison {
     if others.iter().all(|hash| *hash == Some(own)) {
         return Comparison::Equal;
@@ -76,7 +77,8 @@ fn compare(own: KeysHash, others: &[Option<KeysHash>], voters: usize) -> Compari
 }
 
 impl Peers {
-    /// Compares without end. A difference counts when it is found twice in a row.
+    /// Compares periodically, and never returns. A difference is acted on only when it is found
+    /// twice in a row.
     pub async fn compare_with_etcd(&self, core: &CoreHandle) {
         loop {
             sleep(INTERVAL).await;
@@ -120,6 +122,7 @@ impl PeerContext {
         sleep(CATCH_UP).await;
         let voters: Vec<_> = facts.voters().collect();
         // For the revision of a compaction, etcd answers with its hash from before that compaction.
+        // So ask for 0, which means the newest revision.
         let wanted = if revision == own.compact_revision { 0 } else { revision };
         let ids = voters.iter().map(|member| MemberId(member.id));
         let hashes = ids.filter(|member| *member != self.identity.member).map(async |member| {

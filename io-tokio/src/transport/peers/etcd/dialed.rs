@@ -17,7 +17,7 @@ use crate::transport::peers::PeerContext;
 use crate::transport::peers::peer_log::AcceptedStream;
 use crate::transport::peers::protocol::{Reason, Refused};
 
-/// Messages that are put in order and delivered together.
+/// Reading stops at this number of messages, which are then sorted and delivered as one batch.
 const MESSAGES_AT_ONCE_MAX: usize = 512;
 
 /// Opens a stream and delivers its messages until it ends. Returns the reason.
@@ -55,17 +55,18 @@ pub(super) async fn follow(
                 reservation.resize(reader.unread_bytes())?;
                 Ok::<_, String>(messages.len() < MESSAGES_AT_ONCE_MAX)
             };
-            let mut taken = Ok(true);
+            let mut may_read_more = Ok(true);
             while let Some(frame) = next.take() {
-                taken = take(frame);
-                if taken == Ok(true) {
+                may_read_more = take(frame);
+                if may_read_more == Ok(true) {
                     next = body.frame().now_or_never();
                 }
             }
             order(&mut messages);
-            // Also before an error: nobody repeats a forwarded proposal.
+            // Deliver what was read even if the stream then failed, because a forwarded proposal is
+            // never sent again.
             messages.into_iter().for_each(|message| deliver(context, from, message));
-            taken?;
+            may_read_more?;
         }
     };
     let ended: Result<std::convert::Infallible, String> = ended.await;
@@ -82,7 +83,7 @@ pub(super) fn deliver(context: &PeerContext, from: MemberId, mut message: raftpb
     match message.r#type() {
         MessageType::MsgHeartbeatResp => context.metrics.network.answered(from),
         MessageType::MsgSnap => {}
-        // Versions before 3.7 put an empty one into every message.
+        // etcd before 3.7 puts an empty snapshot into every message.
         _ => message.snapshot = None,
     }
     context.with_inbox(|inbox| inbox.deliver(from, Message::Raft(Box::new(message))));

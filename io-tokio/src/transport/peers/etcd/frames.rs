@@ -2,14 +2,16 @@
 //!
 //! ```text
 //! messages  | length | raftpb.Message |                      any message
-//! appends   | 0 |                                            nothing to send: the link is alive
-//!           | 1 | count | length | raftpb.Entry | .. | commit |     goes on after the last append
-//!           | 2 | length | raftpb.Message |                         an append
+//! appends   | 0 |                                            a heartbeat of the link
+//!           | 1 | count | length | raftpb.Entry | .. | commit |     a short append
+//!           | 2 | length | raftpb.Message |                         a full append
 //! ```
 //!
-//! Numbers have 8 bytes, big endian, except the first byte of the appends' records. A record of
-//! kind 1 leaves out what both sides know: it has the term of the last append, and begins behind
-//! its last entry. We read it and never write it.
+//! Numbers have 8 bytes, big endian, except the first byte of a record of the appends' stream,
+//! which is its kind. A short append leaves out what both sides know: it has the term of the
+//! previous append, and its entries follow directly after that append's last entry. This member
+//! reads short appends but writes only full ones. etcd accepts a full append at any point, so the
+//! writer needs no state.
 //!
 //! See etcd v3.7.1 `server/etcdserver/api/rafthttp/msgappv2_codec.go`, `message.go`
 
@@ -82,14 +84,15 @@ pub(super) struct FrameReader {
     from: MemberId,
     to: MemberId,
     unread: BytesMut,
-    /// Term and last index of the last append.
-    term: u64,
-    index: u64,
+    /// The term of the previous append, and the index of its last entry. A short append continues
+    /// from there.
+    previous_term: u64,
+    previous_index: u64,
 }
 
 impl FrameReader {
     pub(super) fn new(kind: StreamKind, from: MemberId, to: MemberId) -> Self {
-        Self { kind, from, to, unread: BytesMut::new(), term: 0, index: 0 }
+        Self { kind, from, to, unread: BytesMut::new(), previous_term: 0, previous_index: 0 }
     }
 
     /// Takes the next bytes of the stream.
@@ -107,19 +110,20 @@ impl FrameReader {
         loop {
             let found = match (self.kind, self.unread.first()) {
                 (_, None) => return Ok(None),
-                (StreamKind::Messages, _) => self.message(0)?,
+                (StreamKind::Messages, _) => self.read_message(0)?,
                 (StreamKind::Appends, Some(0)) => {
                     self.unread.advance(1);
                     continue;
                 }
-                (StreamKind::Appends, Some(1)) => self.following()?,
-                (StreamKind::Appends, Some(2)) => self.message(1)?,
+                (StreamKind::Appends, Some(1)) => self.read_short_append()?,
+                (StreamKind::Appends, Some(2)) => self.read_message(1)?,
                 (StreamKind::Appends, Some(_)) => return Err("a record has an unknown kind"),
             };
             let Some(message) = found else { return Ok(None) };
             if self.kind == StreamKind::Appends {
-                self.term = message.term;
-                self.index = message.entries.last().map_or(message.index, |last| last.index);
+                self.previous_term = message.term;
+                self.previous_index =
+                    message.entries.last().map_or(message.index, |last| last.index);
             }
             // A message without a sender says that the link is alive.
             if message.from != 0 {
@@ -128,36 +132,36 @@ impl FrameReader {
         }
     }
 
-    /// Reads a whole message `at` so many bytes from here.
-    fn message(&mut self, at: usize) -> Result<Option<raftpb::Message>, &'static str> {
-        let mut parts = Parts { bytes: &self.unread, at };
+    /// Reads a length and a message, which begin at `offset` in the unread bytes.
+    fn read_message(&mut self, offset: usize) -> Result<Option<raftpb::Message>, &'static str> {
+        let mut parts = Parts { bytes: &self.unread, offset };
         let Some(length) = parts.part()? else { return Ok(None) };
-        let record = self.unread.split_to(at + NUMBER_BYTES + length).freeze();
-        let message = record.slice(at + NUMBER_BYTES..);
+        let record = self.unread.split_to(offset + NUMBER_BYTES + length).freeze();
+        let message = record.slice(offset + NUMBER_BYTES..);
         raftpb::Message::decode(message).map(Some).map_err(|_| "a message does not decode")
     }
 
-    /// Reads an append that leaves out what the last one said.
-    fn following(&mut self) -> Result<Option<raftpb::Message>, &'static str> {
-        let mut parts = Parts { bytes: &self.unread, at: 1 };
+    /// Reads a short append, and fills in the fields that it leaves out.
+    fn read_short_append(&mut self) -> Result<Option<raftpb::Message>, &'static str> {
+        let mut parts = Parts { bytes: &self.unread, offset: 1 };
         let Some(count) = parts.number() else { return Ok(None) };
-        let mut ends = Vec::new();
+        let mut entry_ranges = Vec::new();
         for _ in 0..count {
             let Some(length) = parts.part()? else { return Ok(None) };
-            ends.push((parts.at - length, parts.at));
+            entry_ranges.push(parts.offset - length..parts.offset);
         }
         let Some(commit) = parts.number() else { return Ok(None) };
-        let end = parts.at;
+        let end = parts.offset;
         let record = self.unread.split_to(end).freeze();
         let entries =
-            ends.into_iter().map(|(from, to)| raftpb::Entry::decode(record.slice(from..to)));
+            entry_ranges.into_iter().map(|range| raftpb::Entry::decode(record.slice(range)));
         Ok(Some(raftpb::Message {
             r#type: MessageType::MsgApp.into(),
             from: self.from.get(),
             to: self.to.get(),
-            term: self.term,
-            log_term: self.term,
-            index: self.index,
+            term: self.previous_term,
+            log_term: self.previous_term,
+            index: self.previous_index,
             entries: entries.collect::<Result<_, _>>().map_err(|_| "an entry does not decode")?,
             commit,
             ..raftpb::Message::default()
@@ -168,33 +172,35 @@ impl FrameReader {
 /// Steps over the parts of a record that may be incomplete.
 struct Parts<'a> {
     bytes: &'a [u8],
-    at: usize,
+    offset: usize,
 }
 
 impl Parts<'_> {
     fn number(&mut self) -> Option<u64> {
-        let number = self.bytes.get(self.at..)?.first_chunk::<NUMBER_BYTES>()?;
-        self.at += NUMBER_BYTES;
+        let number = self.bytes.get(self.offset..)?.first_chunk::<NUMBER_BYTES>()?;
+        self.offset += NUMBER_BYTES;
         Some(u64::from_be_bytes(*number))
     }
 
-    /// Steps over a length and so many bytes; returns the length.
+    /// Steps over a length and the bytes that it announces. Returns the length, or `None` if those
+    /// bytes have not all arrived.
     fn part(&mut self) -> Result<Option<usize>, &'static str> {
         let Some(length) = self.number() else { return Ok(None) };
-        let end = usize::try_from(length).ok().and_then(|length| self.at.checked_add(length));
+        let end = usize::try_from(length).ok().and_then(|length| self.offset.checked_add(length));
         let Some(end) = end.filter(|end| *end <= PEER_MESSAGE_BYTES_MAX) else {
             return Err("a message is too large");
         };
         if self.bytes.len() < end {
             return Ok(None);
         }
-        self.at = end;
+        self.offset = end;
         Ok(Some(length as usize))
     }
 }
 
-/// Sorts appends that arrived together by their place in the log. etcd 3.7 writes a batch in
-/// reverse; a follower would refuse all but the last of it.
+/// Sorts each run of consecutive appends by term and log index. An etcd 3.7 leader can send a batch
+/// of appends in reverse order. Unsorted, all but the last one to arrive would leave a gap in the
+/// follower's log, and the follower would reject them.
 pub(super) fn order(messages: &mut [raftpb::Message]) {
     let is_append = |message: &raftpb::Message| message.r#type() == MessageType::MsgApp;
     for appends in messages.chunk_by_mut(|a, b| is_append(a) && is_append(b)) {

@@ -1,4 +1,9 @@
-//! One of the two links with an etcd member: reads one stream of it, and sends one queue to it.
+//! One of the two links with an etcd member: one link carries appends (`Class::Bulk`), and the
+//! other all remaining messages. A link reads one stream from that member, and sends the messages
+//! of one queue to it.
+//!
+//! An `Ask` is a question about a lease, which only the leader can answer. etcd takes it as a
+//! separate HTTP request.
 
 use std::time::Duration;
 
@@ -23,9 +28,9 @@ use crate::transport::capacity::LASTING_MESSAGES_MAX;
 use crate::transport::peers::PeerContext;
 use crate::transport::peers::protocol::Refused;
 
-/// Questions to the leader that are answered at once.
+/// Most questions to the leader that are in flight at the same time.
 const QUESTIONS_AT_ONCE: usize = 16;
-/// Interval of questions for the member's version.
+/// Interval at which the member's version is fetched.
 const VERSION_INTERVAL: Duration = Duration::from_secs(4);
 
 /// A link with an etcd member, used as long as that member speaks etcd's protocol.
@@ -39,7 +44,7 @@ pub(in super::super) struct Link<'a> {
 
 impl Link<'_> {
     /// Exchanges messages until the stream ends, and returns the reason; `None` if the queue is
-    /// closed.
+    /// closed. `kept` has the messages that waited for a connection; they are sent first.
     pub(in super::super) async fn run(
         &self,
         url: &str,
@@ -50,7 +55,8 @@ impl Link<'_> {
             Ok(url) => url,
             Err(error) => return Some(error.to_string().into()),
         };
-        // Only the core knows the rules.
+        // Wait until the core is attached: only it knows whether all members apply entries as etcd
+        // does.
         self.context.ends.wait().await;
         if let Err(reason) = self.context.check_rules() {
             return Some(reason.to_owned().into());
@@ -84,6 +90,7 @@ impl Link<'_> {
 
     /// Reports the member's version to the core, as members of Quorate do themselves.
     async fn report(&self, url: &Url) {
+        // Only one of the two links needs to report.
         if self.class != Class::Urgent {
             return std::future::pending().await;
         }
@@ -126,7 +133,7 @@ impl Link<'_> {
         }
     }
 
-    /// A change of members is an ordinary proposal to etcd's leaders.
+    /// Converts a membership change request into the ordinary proposal that an etcd leader expects.
     fn proposal(&self, request: ChangeRequest) -> raftpb::Message {
         let entry = raftpb::Entry {
             r#type: EntryType::EntryConfChange.into(),
@@ -143,7 +150,7 @@ impl Link<'_> {
         }
     }
 
-    /// Sends one message by itself: the member has not opened its streams here yet.
+    /// Sends one message in its own HTTP request, for when the member has no stream open here.
     async fn post(&self, url: &Url, message: &raftpb::Message) -> Result<(), String> {
         let body = message.encode_to_vec();
         self.sent.add(body.len() as u64);
@@ -153,7 +160,7 @@ impl Link<'_> {
         let answering = async {
             let answer = self.context.dialer.request(url, request).await?;
             let status = answer.status();
-            // Reading to the end closes the connection in order.
+            // Reading to the end closes the connection cleanly.
             let _ = answer.into_body().collect().await;
             if status == StatusCode::NO_CONTENT { Ok(()) } else { Err(status.to_string()) }
         };

@@ -74,7 +74,8 @@ pub(super) async fn hash(core: &CoreHandle, request: Bytes) -> Result<Value, Fai
     }))
 }
 
-/// Hashes all keys of a view up to a revision, 0 for the newest; returns that revision as well.
+/// Hashes all keys in `view`, a read-only snapshot of the store, up to `revision` (0 for the
+/// newest). Also returns the revision that was hashed.
 pub(super) async fn own_hash(view: View, revision: i64) -> Result<(KeysHash, i64), Failure> {
     let failed = |text: String| (StatusCode::INTERNAL_SERVER_ERROR, text);
     let hashing = tokio::task::spawn_blocking(move || view.kv().hash(revision));
@@ -90,7 +91,7 @@ pub(super) async fn own_hash(view: View, revision: i64) -> Result<(KeysHash, i64
     Ok((keys, hash.hash_revision.get()))
 }
 
-/// Promotes a learner for a follower; returns the members.
+/// Promotes a learner at the request of an etcd follower. Returns the member list.
 pub(super) async fn promote(
     core: &CoreHandle,
     id: &str,
@@ -144,7 +145,7 @@ impl Peers {
     }
 }
 
-/// Whether a downgrade is under way, as of now.
+/// Whether a downgrade is under way, according to a linearizable read.
 pub(super) async fn is_downgrading(core: &CoreHandle) -> Result<Value, Failure> {
     let view = core.read().await.map_err(refused)?;
     Ok(Value::Bool(view.facts().downgrade.is_some()))

@@ -11,12 +11,12 @@
 //! ```
 //!
 //! The receiver opens each stream. The protocol is chosen for each member when connecting: a
-//! member that does not answer in HTTP/2, and whose `/version` does not name Quorate, is etcd's.
+//! member that does not answer in HTTP/2, and whose `/version` does not name Quorate, runs etcd.
 //!
 //! Invariants
 //! - A stream that is silent for [`SILENCE_MAX`] is closed, so both sides send heartbeats.
-//! - Only members in the address book get streams. A removed one is told so with status 410,
-//!   which it trusts.
+//! - Only members whose peer URLs are known here get streams. A removed member gets status 410,
+//!   which etcd takes as proof of its removal.
 //!
 //! See etcd v3.7.1 `server/etcdserver/api/rafthttp/`
 
@@ -53,13 +53,13 @@ pub(super) use sent_snapshot::send as send_snapshot;
 
 /// A stream without a byte for that long is dead.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// A snapshot that does not move for that long is given up.
+/// A snapshot transfer without progress for that long is aborted.
 const STALL_MAX: Duration = Duration::from_secs(60);
 /// Interval of heartbeats on a stream.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1_666);
-/// Timeout of the question which program a member runs.
+/// Timeout of the request for `/version`, which tells whether a member runs etcd.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// Largest answer to it.
+/// Largest response to that request.
 const ANSWER_BYTES_MAX: usize = 4 << 10;
 /// The oldest version of a cluster that this member can be in.
 const CLUSTER_VERSION_MIN: &str = "3.0.0";
@@ -91,7 +91,7 @@ pub(super) async fn is_etcd(dialer: &Dialer, url: &str) -> bool {
 pub(crate) struct Versions {
     #[serde(rename = "etcdserver")]
     pub(crate) server: String,
-    /// That of the cluster, `X.Y.0`; something else until the members have agreed on one.
+    /// The cluster's version, `X.Y.0`; something else until the members have agreed on one.
     #[serde(rename = "etcdcluster", default)]
     cluster: String,
     #[serde(default)]
@@ -100,7 +100,7 @@ pub(crate) struct Versions {
 
 impl Versions {
     /// The cluster's version. A new cluster has none, or the lowest, until all members have
-    /// started: then this member's counts.
+    /// started: until then, the answering member's own version is returned.
     pub(crate) fn of_cluster(&self) -> &str {
         let is_decided = self.cluster.starts_with("3.") && self.cluster != CLUSTER_VERSION_MIN;
         if is_decided { &self.cluster } else { &self.server }

@@ -1,4 +1,7 @@
 //! Answers the requests of etcd's members on the peer port.
+//!
+//! A *greeting* is what a sender says of itself in its headers: its IDs and URLs. A *history* is
+//! everything that one cluster has committed since it was founded or restored.
 
 use std::sync::Arc;
 
@@ -26,7 +29,7 @@ use crate::transport::peers::protocol::Reason;
 use crate::transport::peers::{Inbound, PeerContext, Snapshots};
 use crate::version;
 
-/// Largest message before a snapshot's database.
+/// Largest `MsgSnap`, the Raft message that precedes the database in a snapshot request.
 const ANNOUNCE_BYTES_MAX: usize = 64 << 20;
 
 /// Why a request failed: a status that etcd understands, and etcd's words.
@@ -125,8 +128,8 @@ impl EtcdPages {
         let sender = || self.admit(self.check(&head.headers)?);
         match page {
             Page::Stream(kind) => self.open(sender()?, kind, &head.headers),
-            Page::Message => self.take(self.check(&head.headers)?, body).await,
-            Page::Snapshot => self.take_snapshot(sender()?, body).await,
+            Page::Message => self.receive_message(self.check(&head.headers)?, body).await,
+            Page::Snapshot => self.receive_snapshot(sender()?, body).await,
             Page::Lease => {
                 let body = read(body, REQUEST_BYTES_MAX).await?;
                 let answer = self.context.answer(path, body).await;
@@ -152,14 +155,15 @@ impl EtcdPages {
     fn check(&self, headers: &HeaderMap) -> Result<Greeting, Failure> {
         let refuse = |text: &str| Err((StatusCode::PRECONDITION_FAILED, text.to_owned()));
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
-        // Even a member with which this one cannot work may show that it has another history.
+        // Inspect the greeting before the checks below: even a sender that they refuse may reveal
+        // that it has another history.
         let greeting =
             parse_greeting(headers).inspect(|it| self.context.check_greeting(it, headers));
         if let Err(reason) = check_etcd_version(text(names::VERSION).unwrap_or_default()) {
             return refuse(&reason);
         }
         let needs_newer = text(names::CLUSTER_VERSION_MIN)
-            .is_some_and(|least| number(least) > number(version::ETCD));
+            .is_some_and(|least| major_minor(least) > major_minor(version::ETCD));
         if needs_newer {
             return refuse("incompatible version");
         }
@@ -209,7 +213,11 @@ impl EtcdPages {
         }
     }
 
-    async fn take(&self, greeting: Greeting, body: Incoming) -> Result<Response<Body>, Failure> {
+    async fn receive_message(
+        &self,
+        greeting: Greeting,
+        body: Incoming,
+    ) -> Result<Response<Body>, Failure> {
         let mut reservation = self.context.budget().for_request();
         let bytes = read_message(body, &mut reservation).await;
         let message = raftpb::Message::decode(bytes.map_err(|why| (StatusCode::BAD_REQUEST, why))?);
@@ -226,7 +234,7 @@ impl EtcdPages {
     }
 
     /// Receives a snapshot: its message, then the database to the end of the body.
-    async fn take_snapshot(
+    async fn receive_snapshot(
         &self,
         from: MemberId,
         mut body: Incoming,
@@ -259,7 +267,7 @@ impl EtcdPages {
             if pieces.send(piece).await.is_err() || is_over {
                 break;
             }
-            next = piece_of(&mut body).await;
+            next = next_piece(&mut body).await;
         }
         drop(pieces);
         let failed = |why: String| (StatusCode::INTERNAL_SERVER_ERROR, why);
@@ -298,7 +306,7 @@ async fn read(body: Incoming, bytes_max: usize) -> Result<Bytes, Failure> {
 /// Reads a body that is one message of raft.
 async fn read_message(mut body: Incoming, reservation: &mut Reservation) -> Result<Bytes, String> {
     let mut message = BytesMut::new();
-    while let Some(piece) = piece_of(&mut body).await.transpose()? {
+    while let Some(piece) = next_piece(&mut body).await.transpose()? {
         reservation.resize(message.len() + piece.len())?;
         message.extend_from_slice(&piece);
     }
@@ -312,7 +320,7 @@ fn no_content() -> Response<Body> {
 }
 
 /// Returns the next bytes of a body. A sender that falls silent must not keep others waiting.
-async fn piece_of(body: &mut Incoming) -> Option<Result<Bytes, String>> {
+async fn next_piece(body: &mut Incoming) -> Option<Result<Bytes, String>> {
     loop {
         let Ok(frame) = timeout(STALL_MAX, body.frame()).await else {
             return Some(Err("the sender fell silent".to_owned()));
@@ -328,7 +336,8 @@ async fn piece_of(body: &mut Incoming) -> Option<Result<Bytes, String>> {
     }
 }
 
-/// Reads the message before a database: its length, then itself. Returns what follows it as well.
+/// Reads the `MsgSnap` that precedes a snapshot's database: 8 bytes of length, then the message.
+/// Also returns the bytes of the database that were read with it.
 async fn announce(
     body: &mut Incoming,
     mut reservation: Reservation,
@@ -351,7 +360,7 @@ async fn announce(
                 return Ok((message, head.freeze()));
             }
         }
-        match piece_of(body).await {
+        match next_piece(body).await {
             Some(piece) => head.extend_from_slice(&piece?),
             None => return Err("the snapshot was cut off".to_owned()),
         }
@@ -374,8 +383,8 @@ fn id(headers: &HeaderMap, name: &str) -> Option<u64> {
     u64::from_str_radix(headers.get(name)?.to_str().ok()?, 16).ok()
 }
 
-/// The first two parts of a version; 0 for what is not a number.
-fn number(version: &str) -> (u32, u32) {
+/// The major and minor number of a version. A part that is not a number counts as 0.
+fn major_minor(version: &str) -> (u32, u32) {
     let mut parts = version.split('.').map(|part| part.parse().unwrap_or(0));
     (parts.next().unwrap_or(0), parts.next().unwrap_or(0))
 }

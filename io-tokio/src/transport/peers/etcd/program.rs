@@ -24,7 +24,7 @@ pub(in super::super) struct EtcdMembers {
 }
 
 impl EtcdMembers {
-    /// Begins with this list, and keeps it in that file.
+    /// Sets the initial list to `known`, and the file to which later changes are written.
     pub(in super::super) fn keep_in(&self, file: EtcdMembersFile, known: &[MemberId]) {
         self.known.store(Arc::new(known.iter().copied().collect()));
         // Only the first call counts.
@@ -63,7 +63,7 @@ impl PeerContext {
         .await;
     }
 
-    /// Forgets those that are no members any more.
+    /// Drops members that have left the cluster from the list.
     pub(in super::super) async fn forget_removed_members(&self) {
         let others = self.urls.load_full();
         let is_unknown = |member: &MemberId| !others.contains_key(member);
@@ -73,7 +73,8 @@ impl PeerContext {
     }
 
     async fn change_etcd_members(&self, change: impl FnOnce(&mut BTreeSet<MemberId>)) {
-        // Links begin before the core is attached, which must not miss this.
+        // Connections to peers start before the core is attached. Wait for the core, so that it
+        // does not miss this change.
         let ends = self.ends.wait().await;
         let _changing = self.etcd_members.changing.lock().await;
         let mut members = BTreeSet::clone(&self.etcd_members.known.load());
@@ -81,7 +82,7 @@ impl PeerContext {
         let list: Vec<MemberId> = members.iter().copied().collect();
         if let Some(file) = self.etcd_members.file.get().cloned() {
             let list = list.clone();
-            // The replica's loop runs on this thread, and must not wait for a disk.
+            // Raft's event loop runs on this thread, and must not wait for a disk.
             let written = tokio::task::spawn_blocking(move || file.write(&list)).await;
             if let Ok(Err(fault)) = written {
                 warn!(error = fault.what, "cannot note which members run etcd");

@@ -32,7 +32,7 @@ use crate::transport::peers::PeerContext;
 pub(super) const RENEWALS: &str = "/leases";
 /// The path for questions about a lease.
 pub(super) const LEASES: &str = "/leases/internal";
-/// Stands for an etcd member, which does not say who it is when it asks.
+/// The sender ID of questions from etcd members, whose requests do not name their sender.
 pub(in super::super) const ASKED_OVER_HTTP: MemberId = MemberId(0);
 /// Timeout of an answer, as in etcd with its default election timeout.
 const ANSWER_MAX: Duration = Duration::from_secs(7);
@@ -41,7 +41,8 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 type Waiters = BTreeMap<u64, oneshot::Sender<Outcome>>;
 
-/// Requests of etcd followers that wait for this member's core.
+/// Requests of etcd followers that wait for this member's core: the last ID that was assigned, and
+/// the waiting callers by ID.
 #[derive(Debug, Default)]
 pub(in super::super) struct Questions(Mutex<(u64, Waiters)>);
 
@@ -54,7 +55,7 @@ impl Questions {
     pub(in super::super) fn resolve(&self, answer: Answer) {
         let caller = self.lock().1.remove(&answer.id);
         if let (Some(caller), Some(outcome)) = (caller, answer.outcome) {
-            // The member may have given up.
+            // The etcd member's request may have timed out.
             let _ = caller.send(outcome);
         }
     }

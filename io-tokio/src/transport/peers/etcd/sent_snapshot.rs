@@ -1,6 +1,6 @@
-//! Sends a snapshot to an etcd member: the announcement, then a bbolt file.
+//! Sends a snapshot to an etcd member: the announcement (Raft's `MsgSnap`), then a bbolt file.
 //!
-//! Versions before 3.7 also read the members from the announcement, in the form of an older store.
+//! etcd before 3.7 also reads the members from the announcement, as JSON of its v2 store.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -39,9 +39,9 @@ pub(in super::super) async fn send(
     let url = Url::parse(url).map_err(|error| error.to_string())?;
     let (pieces, made) = mpsc::channel::<Piece>(CHUNKS_AHEAD_MAX);
     let reading = tokio::task::spawn_blocking(move || {
-        let begun = members_as_older(&*snapshot).and_then(|older| {
+        let begun = encode_v2_store(&*snapshot).and_then(|v2_store| {
             if let Some(about) = &mut announce.snapshot {
-                about.data = older.into();
+                about.data = v2_store.into();
             }
             BoltSnapshot::measure(&snapshot)
         });
@@ -76,7 +76,7 @@ pub(in super::super) async fn send(
     };
     let status = answer.status();
     let text = answer.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-    // It has ended, as its last piece was taken or refused.
+    // The reading task has ended, because its last piece was sent or the body was dropped.
     let _ = reading.await;
     match status {
         StatusCode::NO_CONTENT => Ok(()),
@@ -91,8 +91,9 @@ fn head(announce: &raftpb::Message) -> Bytes {
     head.into()
 }
 
-/// The members and the cluster's version, as etcd kept them before 3.7.
-fn members_as_older(rows: &dyn StateRead) -> Result<Vec<u8>, StorageFault> {
+/// The members and the cluster's version, as JSON of etcd's v2 store. That store has the cluster's
+/// data under `/0`, and the clients' keys under `/1`.
+fn encode_v2_store(rows: &dyn StateRead) -> Result<Vec<u8>, StorageFault> {
     let mut members = Map::new();
     rows.scan(Table::Members, &[], &[], &mut |id, row| {
         let id = String::from_utf8_lossy(id).into_owned();
