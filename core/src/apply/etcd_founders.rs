@@ -1,8 +1,10 @@
-//! Brings all founders of a cluster to etcd's rules, if one of them has begun with those.
+//! Makes all founders of a cluster apply entries by etcd's rules, if one of them has begun so.
 //!
-//! A founder that has a majority together with etcd's members does not wait for the other members
-//! of Quorate. One of those may start late, and get entries before it meets etcd. So the first one
-//! says in its announcement that it has begun beside etcd, and the others follow at that entry.
+//! The *founders* are the cluster's initial members, and the *rules* are the version of the logic
+//! that applies entries. A founder that forms a majority with etcd's members does not wait for the
+//! other Quorate founders. One of those may start late, and receive entries before it learns that
+//! some members run etcd. So the early founder says so in the entry that publishes its attributes,
+//! and the others switch at that entry.
 
 use alloc::vec::Vec;
 

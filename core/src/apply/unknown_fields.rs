@@ -1,5 +1,5 @@
-//! Checks entries that another server may have written for what this release does not know.
-//! Applying the entry would silently skip it.
+//! Checks entries that another server may have written for fields that this release does not know.
+//! Applying such an entry would silently ignore those fields.
 
 use prost::Message;
 use quorate_proto::etcdserverpb::InternalRaftRequest;

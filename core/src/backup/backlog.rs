@@ -1,4 +1,6 @@
-//! The segments that the bucket does not have yet: uploaded oldest first, one at a time.
+//! Queues the *segments*, the objects with the changes of consecutive entries, that the backup's
+//! bucket does not have yet. A segment is *cut* when it is closed. Segments are uploaded oldest
+//! first, one at a time.
 //!
 //! ```text
 //!   cut --> in memory --uploaded--> gone
@@ -7,7 +9,8 @@
 //! ```
 //!
 //! A member uploads its backlog whether it leads or not, also after a restart. Once there is a gap,
-//! only the newest segment is kept until the bucket is back: the others would have no base.
+//! only the newest segment is kept until the bucket is reachable again: the others could not be
+//! restored, because no full copy of the store leads to them.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::ToString;

@@ -1,4 +1,5 @@
-//! Divides a snapshot of the store into the parts of a base.
+//! Divides a snapshot of the store into the parts of a *base*, the full copy of the store from
+//! which a restore begins. Each part is one object in the backup's bucket.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -11,12 +12,13 @@ use super::name::{Kind, Name, Point, Timeline};
 use crate::error::StorageFault;
 use crate::storage::{StateRead, Table};
 
-/// The size of parts doubles after so many, at most [`DOUBLINGS_MAX`] times. A survey keeps only
-/// the newest parts of a long list, and would replace a base with more parts again and again.
+/// The size of parts doubles after this many parts, at most [`DOUBLINGS_MAX`] times. The leader
+/// keeps only the newest parts of a long listing of the bucket, so a base with too many parts would
+/// look incomplete and be replaced again and again.
 const PARTS_OF_ONE_SIZE: u32 = 2_048;
 const DOUBLINGS_MAX: u32 = 5;
 
-/// A base that is being written. A copy makes the same next part, so a part can be sent again.
+/// A base that is being written. A clone produces the same next part, so an upload can be retried.
 #[derive(Clone, Debug)]
 pub(super) struct BaseWriter {
     snapshot: Arc<dyn StateRead>,
@@ -41,7 +43,8 @@ impl BaseWriter {
         attempt: u32,
         follows_gap: bool,
     ) -> Self {
-        // Records come last, so that a restore knows all else before it streams them.
+        // The records of keys come last, so that a restore has read all other tables before it
+        // streams the records.
         let others = Table::OF_ETCD.into_iter().rev().filter(|table| *table != Table::Key);
         let tables = [Table::Key].into_iter().chain(others).collect();
         let number = 0;
@@ -69,8 +72,8 @@ impl BaseWriter {
         (self.is_finished() && self.number > 1).then(|| self.name(0, false))
     }
 
-    /// Reads the next part, which ends with the row that reaches its size. The first parts have
-    /// the size `first_aim`.
+    /// Reads the next part, which ends with the row that reaches the target size. `first_aim` is
+    /// the target size in bytes before any doubling.
     pub(super) fn next_part(&mut self, first_aim: u64) -> Result<(Name, Body), StorageFault> {
         let doublings = (self.number / PARTS_OF_ONE_SIZE).min(DOUBLINGS_MAX);
         let bytes_aim = first_aim.saturating_mul(1 << doublings);

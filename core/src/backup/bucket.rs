@@ -1,4 +1,9 @@
-//! Access to the objects of a backup. Calls block: only [jobs](super::Job) and tools make them.
+//! The interface to the storage that holds a backup. Calls block, so only [jobs](super::Job) and
+//! tools make them.
+//!
+//! A bucket has a folder for each *timeline*, that is, each history of the cluster. The folder
+//! holds immutable *objects* with the data, and *heartbeats*, which a leader overwrites to confirm
+//! how far the backup is complete.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -58,7 +63,7 @@ pub enum Fault {
 /// The bodies of several objects, in the order of their names.
 pub type Bodies = Box<dyn Iterator<Item = Result<Bytes, Fault>> + Send>;
 
-/// Read access to a bucket, a folder, or a member's backlog.
+/// Read access to a bucket, a folder, or the segments that wait for upload on a member's disk.
 pub trait BucketRead {
     /// Reads objects, exactly as they were put. It may read ahead.
     fn get(&self, names: Vec<Name>) -> Bodies;
@@ -94,7 +99,7 @@ pub trait Bucket: BucketRead {
         Ok(all.into_iter().collect())
     }
 
-    /// Reads a heartbeat. `None` if it is missing, is damaged, or has another key.
+    /// Reads a heartbeat. `None` if it is missing, is damaged, or was written with another key.
     fn get_heartbeat(&self, _name: &HeartbeatName) -> Result<Option<Bytes>, Fault> {
         Ok(None)
     }
@@ -148,7 +153,7 @@ impl<'a> Listed<'a> {
 }
 
 impl Fault {
-    /// The object that it calls damaged.
+    /// The damaged object, if the fault is about one.
     pub const fn object(&self) -> Option<&Name> {
         match self {
             Self::Damaged(name, _) => Some(name),

@@ -1,7 +1,12 @@
-//! Finds the spans of a timeline in a list of its objects.
+//! Finds the spans of a backup's timeline, which is the set of objects of one cluster history.
 //!
-//! Segments of one leader join by their names. Where a new leader's first segment overlaps those
-//! of the last one, it is read, to see whether it has the position at which they end.
+//! A *span* is a *base*, a full copy of the store, and the *segments* of changes that follow it
+//! without a gap. Objects join where their *positions* agree: an entry's index and the digest of
+//! all writes up to it.
+//!
+//! The names of one leader's segments show where they join. A new leader's first segment may
+//! overlap those of the previous leader; it is then read, to see whether it contains the position
+//! at which they end.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -48,8 +53,8 @@ pub struct Catalog {
     pub spans: Vec<Span>,
     /// All its objects, by index.
     pub objects: Vec<Object>,
-    /// Parts that bases lack although their last part is there, and segments that were read and
-    /// are damaged.
+    /// The parts that are missing from bases whose last part exists, and the segments that were
+    /// read and found damaged.
     pub faults: Vec<Fault>,
 }
 
@@ -70,7 +75,7 @@ impl Span {
         self.bases[0].point
     }
 
-    /// The newest one.
+    /// The newest point that can be restored.
     pub fn last(&self) -> Point {
         self.end().name.last
     }
@@ -94,7 +99,7 @@ impl Span {
         Ok(Body::read(bucket, &name)?.has(position))
     }
 
-    /// Whether the gap before it is one that the cluster has recorded.
+    /// Whether the cluster knew of a gap before this span, and marked the span's first base so.
     pub fn follows_gap(&self) -> bool {
         // Two bases of one entry are in no particular order.
         let mut first =
@@ -134,25 +139,25 @@ impl Catalog {
         starts.sort_by_key(|object| object.name.after());
         let mut walk = SegmentWalker { bucket, objects: &objects, starts, faults };
         let mut spans: Vec<Span> = Vec::new();
-        let mut ends: BTreeMap<Position, usize> = BTreeMap::new();
+        let mut span_by_position: BTreeMap<Position, usize> = BTreeMap::new();
         for base in bases {
             let mut at = base.point.position;
             let mut segments = Vec::new();
-            while !ends.contains_key(&at)
+            while !span_by_position.contains_key(&at)
                 && let Some(next) = walk.next(at)?
             {
                 at = next.name.last.position;
                 segments.push(next);
             }
-            if let Some(&span) = ends.get(&at) {
+            if let Some(&span) = span_by_position.get(&at) {
                 spans[span].bases.push(base);
                 continue;
             }
             let reached = segments.iter().map(|segment| segment.name.last).chain([base.point]);
-            ends.extend(reached.map(|point| (point.position, spans.len())));
+            span_by_position.extend(reached.map(|point| (point.position, spans.len())));
             spans.push(Span { bases: alloc::vec![base], segments });
         }
-        let ends_later = |a: usize, b: usize| match votes(spans[b].end(), spans[a].end()) {
+        let ends_later = |a: usize, b: usize| match signs_of_newer(spans[b].end(), spans[a].end()) {
             2.. => b,
             _ => a,
         };
@@ -195,8 +200,9 @@ impl Catalog {
         spans.clone().zip(spans.skip(1)).map(<[&Span; 2]>::from)
     }
 
-    /// Whether a later leader still had the entries of the gap before a span, and has stored them
-    /// with all of that span. Nothing then goes on from the span's end, and nothing is lost.
+    /// Whether a later leader still had the entries of the gap before `span`, and has uploaded them
+    /// together with all entries of `span`. No segment then begins at the end of `span`, but
+    /// nothing is lost.
     fn is_bridged(&self, span: &Span) -> bool {
         let end = span.last().position.index;
         let passes_end =
@@ -223,10 +229,10 @@ impl Catalog {
     /// The first object that is newer than all spans: something before it is missing.
     pub fn stranded(&self) -> Option<&Object> {
         let Some(end) = self.spans.last().map(Span::end) else { return self.objects.first() };
-        // The parts of a base that is being written say nothing.
+        // The parts of an unfinished base are no sign of a loss.
         let is_newer = |object: &&Object| {
             let is_whole = !matches!(object.name.kind, Kind::Part { is_last: false, .. });
-            is_whole && object.name.index() > end.name.index() && votes(object, end) >= 2
+            is_whole && object.name.index() > end.name.index() && signs_of_newer(object, end) >= 2
         };
         self.objects.iter().find(is_newer)
     }
@@ -237,11 +243,11 @@ impl Catalog {
         let is_complete = self.stranded().is_none();
         self.spans.iter().rev().enumerate().find_map(|(age, span)| {
             // An idle cluster writes nothing, so its last state also holds for later times.
-            let is_open = age == 0 && is_complete;
+            let is_open_ended = age == 0 && is_complete;
             let is_reached = match target {
-                Target::Newest => is_open,
+                Target::Newest => is_open_ended,
                 Target::Revision(revision) => revision <= span.last().revision,
-                Target::Time(time_ms) => is_open || time_ms <= span.last().time_ms,
+                Target::Time(time_ms) => is_open_ended || time_ms <= span.last().time_ms,
             };
             if !is_reached {
                 return None;
@@ -252,9 +258,10 @@ impl Catalog {
     }
 }
 
-/// Counts the signs that `a` is newer than `b`. Each can mislead by itself: a recovery sets the
-/// index back, a member's clock may be wrong, and a backlog is stored late.
-fn votes(a: &Object, b: &Object) -> u8 {
+/// Counts how many of three signs say that `a` is newer than `b`; callers go by the majority. Each
+/// sign alone can mislead: a recovery sets the index back, a member's clock may be wrong, and
+/// segments that waited on a member's disk are stored late.
+fn signs_of_newer(a: &Object, b: &Object) -> u8 {
     u8::from(a.name.index() > b.name.index())
         + u8::from(a.name.last.time_ms >= b.name.last.time_ms)
         + u8::from(a.stored_ms >= b.stored_ms)
@@ -298,8 +305,9 @@ impl SegmentWalker<'_> {
         (first.name.after() == Some(at)).then_some(first)
     }
 
-    /// The segment with the entry after `at`. Of several, the one that ends first has the best
-    /// times: it leads to those of the leader which committed the next entries.
+    /// Returns the segment that contains the entry after `at`. Of several, the one that ends first
+    /// is preferred: it leads to the segments of the leader that committed the next entries, whose
+    /// timestamps are the most accurate.
     fn next(&mut self, at: Position) -> Result<Option<Object>, Fault> {
         let exact = self.starting_at(at);
         let later = self.objects.partition_point(|object| object.name.index() <= at.index);
@@ -308,8 +316,9 @@ impl SegmentWalker<'_> {
             if object.name.after().is_none_or(|after| after.index >= at.index) {
                 continue;
             }
-            // Without a successor, it is a part of the exact one, which is merged. A segment that
-            // leads past the exact one is no successor: a later leader has taken it over.
+            // An overlapping segment without a successor is a leftover part of `exact`, which is a
+            // merged segment. A segment that ends after `exact` does not count as a successor: a
+            // later leader has taken it over.
             let successor = self.starting_at(object.name.last.position);
             if exact.is_some() && successor.is_none_or(|successor| successor.name.index() > end) {
                 continue;

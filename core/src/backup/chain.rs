@@ -13,8 +13,12 @@
 //! Between bases the leader runs surveys and their tasks. Those go on while uploads fail, because a
 //! bucket that is full takes no upload before something is deleted.
 //!
-//! Invariant: while the coverage is whole, a base is stored after the segments that lead to it.
-//! Readers take segments that are missing before such a base for lost ones.
+//! The *coverage* is `Whole` while a base leads to this leader's newest segments. A *timeline*
+//! holds the objects of one history of the cluster; a *span* is a base and the segments that follow
+//! it without a gap.
+//!
+//! Invariant: while the coverage is whole, a base is stored only after the segments that lead to
+//! it. If segments are missing before such a base, a restore treats them as lost.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -29,14 +33,16 @@ use super::tasks::{Task, Tasks};
 use crate::storage::StateRead;
 use crate::time::{Duration, Time};
 
-/// Time after a failure, and after [`FAILURES_MAX`] in a row.
+/// The wait after one failure. `PAUSE` is the wait after [`FAILURES_MAX`] failures in a row.
 const RETRY: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_secs(10);
 /// Failures in a row after which a base is given up: its snapshot keeps old files on the disk.
 const FAILURES_MAX: u32 = 5;
-/// A clock that is further behind the last entry in the bucket is reported.
+/// If this member's clock is further than this behind the last entry in the bucket, that is
+/// reported.
 const SKEW_MAX: Duration = Duration::from_secs(60);
-/// A base weighs at least so many full segments, or a small store would be copied all the time.
+/// A base counts as at least this many full segments, or a small store would be copied all the
+/// time.
 const BASE_SEGMENTS_MIN: u64 = 8;
 /// A segment weighs this fraction (1/256) of a full one besides its size: it costs a request.
 const REQUEST_PART: u64 = 256;
@@ -44,11 +50,11 @@ const REQUEST_PART: u64 = 256;
 /// Whether a base leads to this leader's segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Coverage {
-    /// No survey has told yet.
+    /// No survey has finished yet.
     Unknown,
-    /// No base does: there is none, or a gap follows it.
+    /// There is no base, or a gap follows the newest one.
     Broken,
-    /// It was whole, and then the bucket lost an object.
+    /// The coverage was whole, and then the bucket lost an object.
     Lost,
     Whole,
 }
@@ -59,7 +65,7 @@ pub(super) enum UpkeepStep {
     TakeSnapshot,
 }
 
-/// One leadership's knowledge of its timeline.
+/// What a leader knows about its timeline during one term of leadership.
 #[derive(Debug)]
 pub(super) struct Chain {
     settings: Settings,
@@ -67,8 +73,8 @@ pub(super) struct Chain {
     coverage: Coverage,
     /// When the coverage was last whole.
     whole_at: Time,
-    /// This member's segments have no gap after this entry, so a base must be at least as new. A
-    /// survey must wait until the bucket has it.
+    /// This member's segments have no gap after this entry, so a new base must not be older. A
+    /// survey looks for this member's uploads only once they have reached this entry.
     gapless_from: u64,
     /// The end of this member's last upload.
     pub(super) uploaded: Option<Point>,
@@ -96,7 +102,7 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    /// Begins a leadership, in which entry `index` is applied.
+    /// Creates the state for a new leader, whose applied index is `index`.
     pub(super) fn new(settings: Settings, timeline: Timeline, index: u64, now: Time) -> Self {
         Self {
             settings,
@@ -127,7 +133,7 @@ impl Chain {
         (self.coverage != Coverage::Whole).then_some(self.whole_at)
     }
 
-    /// Entries up to `index` may be missing in the bucket.
+    /// Notes that entries up to `index` may be missing from the bucket.
     pub(super) fn on_gap(&mut self, since: Time, index: u64) {
         self.drop_waiting_base();
         self.gapless_from = self.gapless_from.max(index);
@@ -162,13 +168,15 @@ impl Chain {
     }
 
     /// The newest point that a survey must find. A base after a gap may be ahead of the uploads.
-    fn surveyed(&self) -> Option<Point> {
+    fn newest_stored(&self) -> Option<Point> {
         self.uploaded.max(self.base).filter(|point| point.position.index >= self.gapless_from)
     }
 
     /// Whether a base has begun, and waits for the segments that lead to it.
     fn is_base_waiting(&self) -> bool {
-        let (Some(writer), Some(stored)) = (&self.writer, self.surveyed()) else { return false };
+        let (Some(writer), Some(stored)) = (&self.writer, self.newest_stored()) else {
+            return false;
+        };
         self.coverage == Coverage::Whole && stored.position.index < writer.point.position.index
     }
 
@@ -182,7 +190,7 @@ impl Chain {
 
     /// When the next survey is due. The first one waits for an upload, unless that fails.
     fn survey_at(&self, is_failing: bool) -> Option<Time> {
-        match (self.coverage, self.surveyed()) {
+        match (self.coverage, self.newest_stored()) {
             (Coverage::Unknown, Some(_)) => Some(Time::ZERO),
             (Coverage::Unknown, None) if !is_failing => None,
             _ => Some(self.survey_at),
@@ -202,7 +210,8 @@ impl Chain {
         Some(planned.max(self.pause_until))
     }
 
-    /// `is_failing`: uploads fail, so no base begins.
+    /// Returns the next step, if one is due. `is_failing` says that uploads fail; no base begins
+    /// then.
     pub(super) fn poll(&mut self, now: Time, is_failing: bool) -> Option<UpkeepStep> {
         if is_failing {
             self.drop_waiting_base();
@@ -222,17 +231,18 @@ impl Chain {
                 return Some(UpkeepStep::Work(Upkeep::Task(task)));
             }
             if self.survey_at(is_failing).is_some_and(|at| at <= now) {
-                let uploaded = self.surveyed().map(|point| point.position);
+                let uploaded = self.newest_stored().map(|point| point.position);
                 let survey = self.tasks.survey(now, self.settings, self.timeline, uploaded);
                 return Some(UpkeepStep::Work(Upkeep::Survey(survey.into())));
             }
         }
-        // If the snapshot is of no use, another one is asked for then.
+        // If the snapshot turns out to be unusable, another one is requested after this pause.
         self.pause_until = now + RETRY;
         Some(UpkeepStep::TakeSnapshot)
     }
 
-    /// Begins a base at `point`, if one is due and can be there. Returns whether it does.
+    /// Begins a base at `point`, if one is due and `point` is not before a gap. Returns whether a
+    /// base has begun.
     pub(super) fn begin_base(
         &mut self,
         now: Time,
@@ -257,7 +267,7 @@ impl Chain {
     pub(super) fn on_done(&mut self, now: Time, outcome: UpkeepOutcome, is_failing: bool) {
         match outcome {
             UpkeepOutcome::Part(Ok(writer)) => self.on_part(now, writer),
-            // Its first part is gone, so only a new base can help.
+            // The first part of the base is gone, so the base must be written anew.
             UpkeepOutcome::Part(Err(Fault::Damaged(..))) => {
                 self.writer = None;
                 self.is_base_wanted = true;
@@ -274,7 +284,8 @@ impl Chain {
             UpkeepOutcome::Survey(Err(fault)) if fault.object().is_some() => {
                 self.tasks.unreadable.push(fault);
             }
-            // Uploads have reported it, and a base must not wait when they succeed again.
+            // The failing uploads have already reported the fault. Avoid the long pause, so that a
+            // base can begin as soon as uploads succeed again.
             UpkeepOutcome::Survey(Err(_)) if is_failing => {
                 self.survey_at = now + survey::interval(&self.settings);
                 self.pause_until = now + RETRY;
@@ -297,7 +308,8 @@ impl Chain {
         }
     }
 
-    /// The state machine wakes at `wake`. `is_idle`: it would begin work that is due.
+    /// Panics if the state is inconsistent, or if the timer `wake` is later than pending work. The
+    /// latter is checked only with `is_idle`, when the caller could begin such work.
     pub(super) fn check_invariants(&self, now: Time, wake: Time, is_idle: bool, is_failing: bool) {
         let Self { coverage, writer, survey_at, pause_until, gapless_from, base, .. } = self;
         self.tasks.check_invariants(now, &self.settings);
@@ -318,7 +330,7 @@ impl Chain {
                 && self.failures < FAILURES_MAX,
             "the coverage and the bases disagree: {self:?}"
         );
-        let awaits_upload = *coverage == Coverage::Unknown && self.surveyed().is_none();
+        let awaits_upload = *coverage == Coverage::Unknown && self.newest_stored().is_none();
         let is_base_wanted = *coverage != Coverage::Unknown && self.is_base_wanted;
         let needs_base = is_base_wanted || self.is_broken();
         let work = [
@@ -348,7 +360,7 @@ impl Chain {
         debug_assert!(
             self.is_broken()
                 || self
-                    .surveyed()
+                    .newest_stored()
                     .is_none_or(|stored| stored.position.index >= point.position.index),
             "a base has overtaken its segments: {self:?}"
         );
@@ -386,7 +398,7 @@ impl Chain {
         self.tasks.on_survey(now, &mut report);
         let ahead = Duration::from_millis(report.ahead_ms);
         self.events.extend((ahead > SKEW_MAX).then_some(Event::ClockBehind(ahead)));
-        // A gap has come meanwhile.
+        // A gap has opened while the survey ran, so its result about the uploads is out of date.
         if self.is_broken() {
             return;
         }

@@ -1,4 +1,8 @@
-//! The content of objects, as protocol buffers.
+//! The content of a backup's objects, as protocol buffers.
+//!
+//! A *segment* holds the changes of consecutive entries. A *base* holds all rows of the store after
+//! one entry, divided into *parts*. A *position* is an entry's index with the *digest*, a hash over
+//! all writes up to that entry.
 
 use alloc::format;
 use alloc::string::String;
@@ -71,7 +75,7 @@ impl Row {
         Self { table: write.table as u32, key: write.key.clone(), value: write.value.clone() }
     }
 
-    /// Its place in the history and its bytes, if it is a record of a key.
+    /// Returns the parsed row key and the value, if this row is a record: one revision of a key.
     pub fn record(&self) -> Option<(RowKey, &Bytes)> {
         let value = self.value.as_ref().filter(|_| self.table == Table::Key as u32)?;
         Some((RowKey::parse(&self.key).ok()?, value))
@@ -91,12 +95,12 @@ impl Row {
 }
 
 impl Change {
-    /// The position before it.
+    /// The position after which this change comes: that of the previous entry.
     pub const fn after(&self) -> Position {
         Position { index: self.index.wrapping_sub(1), digest: self.digest_before }
     }
 
-    /// The point after it.
+    /// The position, revision and time once this change is applied.
     pub const fn point(&self) -> Point {
         let position = Position { index: self.index, digest: self.digest };
         Point { position, revision: self.revision, time_ms: self.time_ms }

@@ -1,5 +1,10 @@
 //! Finds the state that a user asks for in one timeline, or the reason why it cannot be known.
 //!
+//! A *timeline* holds the objects of one history of a cluster. A *span* is a full copy of the store
+//! and the *segments* of changes that follow it without a gap. A *period* is a time in which one
+//! member led with a steady clock; the leader's *heartbeat* object confirms that the backup is
+//! complete for it.
+//!
 //! A time is looked up in the [periods](super::heartbeat) that contain it:
 //!
 //! | Periods | Result |
@@ -23,7 +28,7 @@ use super::periods::HEARTBEAT_INTERVAL;
 use super::restore::{Route, TargetBounds};
 use crate::schema::origin::Origin;
 
-/// The time after a heartbeat in which the next one was not yet overdue, in milliseconds.
+/// How long after a heartbeat the next one is not yet overdue, in milliseconds.
 pub const HEARTBEAT_GRACE_MS: u64 = HEARTBEAT_INTERVAL.as_secs() * 1_000 + 2_000;
 
 /// The state that a user asks for.
@@ -46,11 +51,11 @@ pub enum Wanted {
 pub struct Found {
     /// The objects that lead to it.
     pub route: Route,
-    /// If no heartbeat covers the wanted time: the time until which the backup is known to be true.
-    /// Changes between the two may be missing.
+    /// Set if no heartbeat covers the wanted time: the time until which the backup is known to be
+    /// complete. Changes between that time and the wanted one may be missing.
     pub known_until_ms: Option<u64>,
-    /// If the changes around the wanted time may have the times of another member's clock: the
-    /// first and the last state that the leader can have had then.
+    /// Set if the changes around the wanted time may carry timestamps from another member's clock:
+    /// the first and the last state that the leader can have had then.
     pub uncertain_between: Option<(Point, Point)>,
 }
 
@@ -58,14 +63,14 @@ pub struct Found {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NotFound {
-    /// No span has it.
+    /// No span contains the state.
     Uncovered,
     /// The cluster has reached this point, but the spans end before it.
     Behind(Point),
-    /// No leader vouches for the time. The backup is true until the first point's time, and again
-    /// from the second one's.
+    /// No heartbeat covers the time. The backup is known to be complete until the first point's
+    /// time, and again from the second point's.
     Unknown(Point, Option<Point>),
-    /// The time has occurred several times, with these states.
+    /// A clock was set back, so the time has occurred several times, with these states.
     Ambiguous(Vec<Point>),
     /// Two copies of the cluster have written the states after this point.
     Mixed(Point),
@@ -85,19 +90,19 @@ pub struct Contents {
     pub(super) listed: Vec<(HeartbeatName, u64)>,
 }
 
-/// A time in which the changes' times are in order.
+/// A range of entries whose timestamps come from one steady clock, and so are in order.
 #[derive(Clone, Copy)]
 struct Period {
     first: Point,
     last: Point,
     /// The last entry before the next period.
     until: u64,
-    /// The first entry of a later leader. A segment with it has that leader's times.
+    /// The first entry of a later leader. A segment that contains it has that leader's timestamps.
     next_term: u64,
-    /// The last entry that its leader vouches for, unless the next leader has a heartbeat. A
-    /// segment that goes beyond this entry may be that leader's.
+    /// The last entry that this period's leader has confirmed, or `u64::MAX` if the next leader has
+    /// written a heartbeat. A segment that goes beyond this entry may be the next leader's.
     own_until: u64,
-    /// The time after its end for which its last state is given, with a warning.
+    /// For how long after its end the period's last state is still returned, with a warning.
     grace_ms: u64,
 }
 
@@ -127,7 +132,7 @@ impl Wanted {
 }
 
 impl Contents {
-    /// Reads the listed heartbeats, and forgets the earlier names of each.
+    /// Reads the listed heartbeats. Of a heartbeat that was renamed, only the newest name is kept.
     pub(super) fn read_heartbeats(&mut self, bucket: &dyn Bucket) -> Result<(), Fault> {
         self.heartbeats.clear();
         for (name, stored_ms) in core::mem::take(&mut self.listed).into_iter().rev() {
@@ -148,12 +153,12 @@ impl Contents {
         super::losses::spans_before(catalog, &self.heartbeats, None)
     }
 
-    /// Where the timeline began. `None` without heartbeats, or without their key.
+    /// Where the timeline began. `None` if it has no heartbeats, or they cannot be decrypted.
     pub fn origin(&self) -> Option<Origin> {
         self.heartbeats.last().map(|heartbeat| heartbeat.origin)
     }
 
-    /// Its last owner.
+    /// The secrets and addresses of the cluster that wrote the last heartbeat, if they are known.
     pub(super) fn owner(&self) -> Option<&Owner> {
         self.heartbeats.last().map(|heartbeat| &heartbeat.owner).filter(|owner| owner.is_known())
     }
@@ -165,14 +170,15 @@ impl Contents {
         first.zip(earlier.owner()).is_some_and(|(first, earlier)| first.is_foreign_to(earlier))
     }
 
-    /// Whether the bucket has taken one of its heartbeats after the `other` timeline began.
+    /// Whether a heartbeat of this timeline was stored after the `other` timeline began, by the
+    /// bucket's clock.
     pub(super) fn has_gone_on_beside(&self, other: &Self) -> bool {
         let objects = other.objects.iter().map(|object| object.stored_ms);
         let began_ms = objects.chain(other.listed.iter().map(|(_, stored_ms)| *stored_ms)).min();
         self.listed.iter().map(|(_, stored_ms)| *stored_ms).max() > began_ms
     }
 
-    /// Whether its leaders write heartbeats, as those of earlier releases do not.
+    /// Whether the timeline has heartbeats. Earlier releases wrote none.
     pub fn has_heartbeats(&self) -> bool {
         !self.listed.is_empty()
     }
@@ -201,7 +207,7 @@ impl Contents {
         heartbeat::mixed_from(&self.heartbeats)
     }
 
-    /// The point that the cluster has reached, if the spans of its catalog lack a revision of it.
+    /// Returns the point of the last heartbeat, if its revision is beyond the catalog's last span.
     pub fn ahead_of(&self, catalog: &Catalog) -> Option<Point> {
         let reached = self.heartbeats.last()?.last;
         (reached.revision > catalog.spans.last()?.last().revision).then_some(reached)
@@ -246,15 +252,16 @@ impl Contents {
         time_ms: u64,
     ) -> Result<Option<Found>, NotFound> {
         let periods = self.periods(catalog);
-        let mut meant: Vec<&Period> = periods.iter().filter(|period| period.has(time_ms)).collect();
+        let mut candidates: Vec<&Period> =
+            periods.iter().filter(|period| period.has(time_ms)).collect();
         let mut known_until_ms = None;
-        if meant.is_empty() {
+        if candidates.is_empty() {
             let before = self.just_ended(&periods, time_ms)?;
-            meant.push(before);
+            candidates.push(before);
             known_until_ms = Some(before.last.time_ms);
         }
         let mut states = Vec::new();
-        for period in meant {
+        for period in candidates {
             states.push(period.state_at(bucket, catalog, time_ms)?.ok_or(NotFound::Uncovered)?);
         }
         let uncertain_between = states.iter().find_map(|state| state.uncertain_between);
@@ -266,13 +273,15 @@ impl Contents {
         Ok(route.map(|route| Found { route, known_until_ms, uncertain_between }))
     }
 
-    /// The period whose last state may be given for a time that no period has.
+    /// For a time that is in no period, returns the period before it, if its last state can stand
+    /// in.
     fn just_ended<'a>(&self, periods: &'a [Period], time_ms: u64) -> Result<&'a Period, NotFound> {
         let begun = periods.iter().filter(|period| period.first.time_ms <= time_ms);
         let before = begun.max_by_key(|period| period.last.time_ms).ok_or(NotFound::Uncovered)?;
         let starts = || periods.iter().map(|period| period.first);
         let known_again = starts().find(|start| start.time_ms > time_ms);
-        // Revisions between this period and the next known state have no time to trust.
+        // If revisions lie between this period and the next known state, their timestamps cannot be
+        // trusted.
         let next = starts().filter(|start| *start > before.last).min().unwrap_or(self.last());
         if next.revision > before.last.revision {
             return Err(NotFound::Unknown(before.last, known_again.or(Some(next))));
@@ -284,7 +293,7 @@ impl Contents {
         Ok(before)
     }
 
-    /// See [`Period::own_until`].
+    /// Computes [`Period::own_until`] for the leader of `term`.
     fn own_until(&self, term: u64) -> u64 {
         let count = self.heartbeats.partition_point(|heartbeat| heartbeat.name.term <= term);
         let (own, later) = self.heartbeats.split_at(count);
@@ -298,7 +307,8 @@ impl Contents {
         let mut periods = self.guessed_periods(catalog);
         for (number, heartbeat) in self.heartbeats.iter().enumerate() {
             let mut period = self.period_of(heartbeat);
-            // A leader in between that wrote no heartbeat has given changes its own times.
+            // Extend the period only if no leader without a heartbeat came next: such a leader
+            // would have given the changes its own timestamps.
             let next = self.heartbeats.get(number + 1);
             if next.is_none_or(|next| next.term_before == heartbeat.name.term) {
                 catalog.spans.iter().for_each(|span| period.extend(span));
@@ -333,7 +343,7 @@ impl Contents {
         let begin = self.listed.first().map_or(u64::MAX, |(name, _)| name.index);
         let mut periods: Vec<Period> = Vec::new();
         for span in &catalog.spans {
-            let points = ends(span, 0).take_while(|point| point.position.index < begin);
+            let points = named_points(span, 0).take_while(|point| point.position.index < begin);
             let points: Vec<Point> = points.collect();
             periods.extend(points.chunk_by(|a, b| a.time_ms <= b.time_ms).map(|run| {
                 let first = run[0];
@@ -342,7 +352,8 @@ impl Contents {
                 Period { first, last, until, next_term: u64::MAX, own_until: u64::MAX, grace_ms: 0 }
             }));
         }
-        // An idle cluster of such a release writes nothing, so its last state may hold for long.
+        // An idle cluster of such a release writes nothing, so its last state may stay valid
+        // indefinitely.
         if let Some(period) = periods.last_mut()
             && catalog.stranded().is_none()
         {
@@ -355,8 +366,9 @@ impl Contents {
     }
 }
 
-/// The points of a span that names show, after entry `after`.
-fn ends(span: &Span, after: u64) -> impl Iterator<Item = Point> {
+/// Returns the points of a span after entry `after` that are known from object names alone: its
+/// first base, and the end of each segment.
+fn named_points(span: &Span, after: u64) -> impl Iterator<Item = Point> {
     let later =
         &span.segments[span.segments.partition_point(|segment| segment.name.index() <= after)..];
     let first = Some(span.first()).filter(|first| first.position.index > after);
@@ -373,7 +385,7 @@ impl Period {
         self.first.time_ms <= time_ms && time_ms <= self.last.time_ms
     }
 
-    /// Whether no later change of this period can have come before that time.
+    /// Whether `point` is known to be this period's last change up to `time_ms`.
     const fn is_last_until(&self, point: Point, time_ms: u64) -> bool {
         if point.position.index >= self.last.position.index {
             return true;
@@ -381,9 +393,10 @@ impl Period {
         point.position.index >= self.first.position.index && point.time_ms == time_ms
     }
 
-    /// Adds the segments that came after the last heartbeat, as long as their times follow closely.
+    /// Extends the period over the segments after its last heartbeat, as long as each ends within
+    /// the grace time of the previous one.
     fn extend(&mut self, span: &Span) {
-        for point in ends(span, self.last.position.index) {
+        for point in named_points(span, self.last.position.index) {
             let is_close = point.time_ms.wrapping_sub(self.last.time_ms) <= HEARTBEAT_GRACE_MS;
             if point.position.index > self.until || !is_close {
                 return;
@@ -392,8 +405,8 @@ impl Period {
         }
     }
 
-    /// The last entry up to this time, and its span. `None` if objects are missing there, or if
-    /// only a later leader has uploaded them.
+    /// Returns the last entry up to `time_ms`, and its span. `None` if objects are missing there,
+    /// or if only a later leader has uploaded them.
     fn state_at<'a>(
         &self,
         bucket: &dyn BucketRead,
@@ -415,13 +428,14 @@ impl Period {
             let is_reached = self.is_last_until(point, time_ms);
             return Ok(is_reached.then_some(PastState { span, point, uncertain_between: None }));
         };
-        // The next changes of this period have a later leader's times.
+        // The next changes of this period carry a later leader's timestamps.
         if next.name.index() >= self.next_term && point.position.index.max(from) < last {
             return Ok(None);
         }
         let before = point.position.index;
         let body = Body::read(bucket, &next.name)?;
-        // A later leader without a heartbeat shows by its own time for an entry that both have.
+        // A later leader that wrote no heartbeat is recognized by a different timestamp for an
+        // entry that both segments contain.
         let is_retimed =
             body.changes.iter().any(|change| change.index == before && change.point() != point);
         if is_retimed && (from..last).contains(&before) {

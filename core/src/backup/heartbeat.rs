@@ -1,4 +1,5 @@
-//! A heartbeat says for which times the backup is true, and whose it is.
+//! A *heartbeat* is a small object in the backup that says for which times the backup is complete,
+//! and which cluster writes it. It is unrelated to Raft's heartbeats.
 //!
 //! ```text
 //!   time   ---|==== leader a ====|--|==== leader b ====|-- jump --|==== leader b ====|--->
@@ -9,8 +10,8 @@
 //! one member led, and its clock neither jumped nor paused. So the times of the period's changes
 //! are in order, and the cluster was idle between them. Nothing is known between periods.
 //!
-//! A bucket may limit the versions of an object, so a period's heartbeat takes the next number from
-//! time to time. It still covers the whole period, and readers ignore its earlier names.
+//! A bucket may limit the versions of an object, so a period's heartbeat is regularly renamed to
+//! the next number. It still covers the whole period, and a restore ignores its earlier names.
 //!
 //! Invariant: in one history, a term has one writer, and its periods end before the first entry of
 //! the next term. Heartbeats that break this come from copies of a cluster.
@@ -27,13 +28,13 @@ use super::name::{Name, Point, Position, Timeline, hex};
 use super::owner::Owner;
 use crate::schema::origin::Origin;
 
-/// The folder of a timeline's heartbeats. Lists have it before the objects.
+/// The folder of a timeline's heartbeats. The `0-` makes it sort before the objects in a listing.
 pub(super) const HEARTBEATS: &str = "0-heartbeats";
 /// The most heartbeats that a list keeps.
 pub(super) const HEARTBEATS_MAX: usize = 1 << 16;
 /// The most damaged objects that a heartbeat names.
 pub(super) const NAMED_MAX: usize = 16;
-/// The most runs of uploaded entries that it names.
+/// The most ranges of uploaded entries that a heartbeat records.
 const RUNS_MAX: usize = 16;
 
 /// The name of a heartbeat. Those of one history are ordered as their periods.
@@ -44,9 +45,10 @@ pub struct HeartbeatName {
     pub timeline: Timeline,
     /// The leader's term.
     pub term: u64,
-    /// Tells the leader's process from others.
+    /// Distinguishes the leader's process from others.
     pub writer: u32,
-    /// Counts the names of that process from 1. A heartbeat with 0 only tries the bucket.
+    /// Counts the heartbeat names of that process from 1. Number 0 marks a *probe*, which only
+    /// tests whether the bucket accepts writes.
     pub number: u32,
     /// The entry with which the period begins.
     pub index: u64,
@@ -60,7 +62,7 @@ pub struct Heartbeat {
     pub name: HeartbeatName,
     /// The state of the cluster when the period began, with that time.
     pub first: Point,
-    /// Its state at the latest time for which the leader vouches, with that time.
+    /// The state at the latest time up to which the backup is complete, with that time.
     pub last: Point,
     /// The beginning of the timeline.
     pub origin: Origin,
@@ -70,10 +72,10 @@ pub struct Heartbeat {
     pub(super) term_before: u64,
     /// The number of names that this period has had before.
     pub(super) renames: u32,
-    /// The last runs of entries that the bucket has taken from this leader, each from the entry
-    /// before its first to its last.
+    /// The latest ranges of entries that this leader has uploaded. Each goes from the index before
+    /// its first entry to the index of its last.
     pub(super) uploaded: Vec<Range<u64>>,
-    /// Earlier releases leave it unknown.
+    /// The secrets and addresses of the cluster that writes. Earlier releases leave them unknown.
     pub(super) owner: Owner,
 }
 
@@ -128,14 +130,14 @@ impl fmt::Display for HeartbeatName {
 }
 
 impl Heartbeat {
-    /// Whether its period has had this name before.
+    /// Whether `name` is an earlier name of this heartbeat.
     pub(super) fn replaces(&self, name: HeartbeatName) -> bool {
         let number = self.name.number;
         HeartbeatName { number, ..name } == self.name
             && (number.saturating_sub(self.renames)..number).contains(&name.number)
     }
 
-    /// Notes a segment that the bucket has taken.
+    /// Records that a segment was uploaded.
     pub(super) fn on_uploaded(&mut self, segment: &Name) {
         let Some(after) = segment.after().filter(|_| segment.timeline == self.name.timeline) else {
             return;
@@ -166,7 +168,7 @@ impl Heartbeat {
         bucket.put_heartbeat(&self.name, &stored.encode_to_vec())
     }
 
-    /// `None` if it cannot be used.
+    /// Reads a heartbeat. `None` if it is missing or cannot be decoded.
     pub(super) fn read(bucket: &dyn Bucket, name: HeartbeatName) -> Result<Option<Self>, Fault> {
         let point = |numbers: Vec<u64>| {
             let [index, digest, revision, time_ms] = numbers.try_into().ok()?;

@@ -1,4 +1,8 @@
-//! The timelines of a bucket, and the choice among them.
+//! Lists the timelines of a backup bucket, and chooses the one that a command means.
+//!
+//! A *timeline* holds the objects of one history of a cluster. A restore or a recovery begins a new
+//! timeline, whose *origin* names the parent. Leaders write *heartbeats*, small objects that carry
+//! the origin and confirm how far the backup is complete.
 //!
 //! ```text
 //!   a ------------|                      one line of succession: a command takes c,
@@ -9,9 +13,9 @@
 //!            '---- b -------------->
 //! ```
 //!
-//! Invariant: a timeline succeeds another only if it names that as its parent, has the same
+//! Invariant: a timeline succeeds another only if it names the other as its parent, has the same
 //! [owner](super::owner), and the parent has written nothing since. The members' clocks and the
-//! bucket's must both say so.
+//! bucket's clock must agree on that last point.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -25,7 +29,7 @@ use super::name::{Point, Timeline};
 use super::restore::{DAY_MS, REVISIONS_PER_MS, raised_revision};
 use crate::schema::origin::{Cause, Origin};
 
-/// The most objects in a list: those of three months, if an earlier release has merged none.
+/// The most objects in a listing: three months' worth, if an earlier release has merged none.
 const OBJECTS_MAX: usize = 10_000_000;
 /// The most foreign paths that a list keeps.
 const FOREIGN_MAX: usize = 100;
@@ -38,7 +42,7 @@ const EPOCH_MS: u64 = 1_767_225_600_000;
 pub struct Inventory {
     /// Its timelines. One whose leader has written only a heartbeat has no objects.
     pub timelines: BTreeMap<Timeline, Contents>,
-    /// The first paths that no member writes.
+    /// The first `FOREIGN_MAX` paths that are not part of a backup.
     pub foreign: Vec<String>,
 }
 
@@ -48,15 +52,15 @@ pub struct Inventory {
 pub enum Unclear {
     /// The bucket has none.
     Empty,
-    /// These could be meant.
+    /// Each of these timelines could be meant.
     Several(Vec<Timeline>),
     /// The timeline with this ID is meant, and is not in the bucket.
     Absent(u64),
 }
 
-/// One history: a timeline under all its keys.
+/// One history: the timelines that have the same ID and differ in their encryption key.
 struct Branch<'a> {
-    /// There is at least one. The one that has come furthest is the last.
+    /// Never empty. The timeline with the highest entry index is the last.
     timelines: Vec<(Timeline, &'a Contents)>,
 }
 
@@ -134,13 +138,13 @@ impl Inventory {
         branches
     }
 
-    /// The timelines, the one that began last at the end.
+    /// Returns the timelines in the order in which their histories began.
     pub fn in_order(&self) -> Vec<Timeline> {
         let all = self.branches().into_iter().flat_map(|branch| branch.timelines);
         all.map(|(timeline, _)| timeline).collect()
     }
 
-    /// The timeline that is meant if no cluster can be asked.
+    /// Chooses the timeline that has the wanted state, when there is no running cluster to ask.
     pub fn choose(&self, wanted: Wanted) -> Result<Timeline, Unclear> {
         self.choose_among(wanted, |_| true)
     }
@@ -151,31 +155,33 @@ impl Inventory {
         wanted: Wanted,
         counts: impl Fn(&Contents) -> bool,
     ) -> Result<Timeline, Unclear> {
-        let mut line = self.branches();
-        line.retain(|branch| branch.contents().any(&counts));
-        if !line.windows(2).all(|pair| pair[1].succeeds(&pair[0])) {
+        let mut succession = self.branches();
+        succession.retain(|branch| branch.contents().any(&counts));
+        if !succession.windows(2).all(|pair| pair[1].succeeds(&pair[0])) {
             return Err(Unclear::Several(self.in_order()));
         }
-        let mut within: Vec<&Branch<'_>> =
-            line.iter().filter(|branch| branch.has(wanted)).collect();
-        // A recovery that keeps its revisions uses the lost ones again, but none before those.
-        if let (Wanted::Revision(revision), [_, next, ..]) = (wanted, &within[..])
+        let mut matching: Vec<&Branch<'_>> =
+            succession.iter().filter(|branch| branch.has(wanted)).collect();
+        // A recovery that does not raise its revision reuses the revisions that were lost.
+        // Revisions up to the branch point are unambiguous, and are read from the parent.
+        if let (Wanted::Revision(revision), [_, next, ..]) = (wanted, &matching[..])
             && revision <= next.origin().parent_revision
         {
-            within.truncate(1);
+            matching.truncate(1);
         }
-        let begun = || line.iter().rfind(|branch| branch.has_begun(wanted)).or(line.first());
-        match within[..] {
+        let begun =
+            || succession.iter().rfind(|branch| branch.has_begun(wanted)).or(succession.first());
+        match matching[..] {
             [] => begun().map(|branch| branch.timeline(wanted)).ok_or(Unclear::Empty),
             [only] => Ok(only.timeline(wanted)),
-            _ => {
-                Err(Unclear::Several(within.iter().map(|branch| branch.timeline(wanted)).collect()))
-            }
+            _ => Err(Unclear::Several(
+                matching.iter().map(|branch| branch.timeline(wanted)).collect(),
+            )),
         }
     }
 
-    /// The timeline that is meant for a running cluster: its own, or an ancestor for a state from
-    /// before that began.
+    /// Chooses the timeline for a running cluster whose timeline has the ID `live`: that timeline,
+    /// or an ancestor if the wanted state is older than it.
     pub fn choose_for(&self, live: u64, wanted: Wanted) -> Result<Timeline, Unclear> {
         let mut branches = self.branches();
         let mut id = live;
@@ -186,7 +192,7 @@ impl Inventory {
             if id == 0 || branch.has_begun(wanted) {
                 return Ok(branch.timeline(wanted));
             }
-            // A clock that was wrong at the branch makes a time fit both.
+            // If a clock was wrong at the branch point, a time can fit both parent and child.
             if branch.has(wanted) {
                 return Err(Unclear::Several(self.in_order()));
             }
@@ -202,28 +208,31 @@ impl Inventory {
         points.max_by_key(|point| (point.revision, point.position.index)).unwrap_or_default()
     }
 
-    /// A revision beyond all that any cluster can have served until `now_ms`, also one that was
-    /// restored from here and has written no backup: the result grows faster than its revisions.
+    /// Returns a revision above all that any cluster can have served until `now_ms`. That includes
+    /// a cluster that was restored from this bucket and has written no backup, because the result
+    /// grows faster with time than the revision of any cluster.
     ///
-    /// `is_shared`: the members of one cluster must get the same result one after the other. It
-    /// then changes only once a day, and is not beyond such a cluster of the same day.
+    /// With `is_shared`, members that are restored one after the other get the same result. It then
+    /// changes only once a day, and does not exceed the revisions of another cluster that was
+    /// restored on the same day.
     pub fn raised_revision(&self, now_ms: u64, is_shared: bool) -> i64 {
         let highest = self.highest();
-        // Not the time of a heartbeat, which moves on while an idle cluster runs.
+        // Use the time of the last object: a heartbeat's time advances even while a cluster is
+        // idle.
         let ends = self.timelines.values().filter_map(|contents| contents.objects.last());
         let end_ms = ends.map(|object| object.name.last.time_ms).max().unwrap_or(0);
         let rest_of_day = now_ms.saturating_sub(end_ms) % DAY_MS;
         let at_ms = if is_shared { now_ms - rest_of_day } else { now_ms };
         let origins = self.timelines.values().filter_map(Contents::origin);
-        reach(origins, at_ms).max(raised_revision(highest, now_ms))
+        revision_bound(origins, at_ms).max(raised_revision(highest, now_ms))
     }
 
     /// The first revision of a cluster that is restored to this point. Members that were given
     /// different states get different ones, and so refuse to form a cluster.
     pub fn first_revision(&self, point: Point, now_ms: u64, has_peers: bool) -> i64 {
-        // Far less than the two days that the raised revision has to spare.
-        let of_state = if has_peers { point.position.digest % 1_000_000_000 } else { 0 };
-        self.raised_revision(now_ms, has_peers).saturating_sub_unsigned(of_state)
+        // The offset is far less than the two days' worth of revisions that are added as a margin.
+        let state_offset = if has_peers { point.position.digest % 1_000_000_000 } else { 0 };
+        self.raised_revision(now_ms, has_peers).saturating_sub_unsigned(state_offset)
     }
 
     /// The origin of a cluster that is restored now from this point of a timeline.
@@ -244,22 +253,22 @@ impl Inventory {
     }
 }
 
-/// A revision that no cluster which began at one of these origins has reached by that time.
-fn reach(origins: impl Iterator<Item = Origin>, at_ms: u64) -> i64 {
+/// Returns a revision that no cluster which began at one of these origins has reached by `at_ms`.
+fn revision_bound(origins: impl Iterator<Item = Origin>, at_ms: u64) -> i64 {
     // Any origin counts: a recovery may continue a restored cluster that wrote no backup.
     let starts = origins.filter(|origin| origin.time_ms > 0);
     let starts = starts.map(|origin| (origin.first_revision, origin.time_ms));
-    let reach = |(revision, since_ms): (i64, u64)| {
+    let bound = |(revision, since_ms): (i64, u64)| {
         let ms = at_ms.saturating_sub(since_ms).saturating_add(2 * DAY_MS);
         revision.saturating_add(REVISIONS_PER_MS.saturating_mul(ms.cast_signed()))
     };
-    starts.map(reach).fold(reach((0, EPOCH_MS)), i64::max)
+    starts.map(bound).fold(bound((0, EPOCH_MS)), i64::max)
 }
 
 /// Like [`Inventory::raised_revision`], for a survivor that knows only its own revision and origin.
 pub(crate) fn revision_after_loss(revision: i64, origin: Origin, now_ms: u64) -> i64 {
     let own = Point { revision, time_ms: now_ms, ..Point::default() };
-    reach([origin].into_iter(), now_ms).max(raised_revision(own, now_ms))
+    revision_bound([origin].into_iter(), now_ms).max(raised_revision(own, now_ms))
 }
 
 /// Whether a heartbeat was replaced or deleted after the list of objects was made.
@@ -322,19 +331,19 @@ impl<'a> Branch<'a> {
         self.contents().any(|contents| has(contents, wanted))
     }
 
-    /// Whether the wanted state is not older than its beginning, whose objects may have expired.
+    /// Whether this history had begun at the wanted state, even if those objects have expired.
     fn has_begun(&self, wanted: Wanted) -> bool {
         let revision = self.origin().first_revision;
         let time_ms = self.began_ms();
         wanted.admits(Point { revision, time_ms, ..Point::default() })
     }
 
-    /// Its timeline under the key that it had at the wanted state.
+    /// Returns the timeline whose encryption key was in use at the wanted state.
     fn timeline(&self, wanted: Wanted) -> Timeline {
         let all = &self.timelines;
-        let within = all.iter().rfind(|(_, contents)| has(contents, wanted));
+        let matching = all.iter().rfind(|(_, contents)| has(contents, wanted));
         let begun = || all.iter().rfind(|(_, contents)| wanted.admits(contents.first()));
-        let (timeline, _) = within.or_else(begun).unwrap_or(&all[0]);
+        let (timeline, _) = matching.or_else(begun).unwrap_or(&all[0]);
         *timeline
     }
 
@@ -347,7 +356,7 @@ impl<'a> Branch<'a> {
         if origin.parent != parent.id() {
             return false;
         }
-        // The parent has gone on, by its own clock.
+        // By its members' clocks, the parent has written more after the branch.
         if parent.last().time_ms > origin.parent_end_ms {
             return false;
         }

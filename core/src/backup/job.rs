@@ -1,4 +1,5 @@
-//! The blocking work that [`Backup`](super::Backup) hands to its shell.
+//! The blocking work that [`Backup`](super::Backup) hands to its *shell*: the server or simulator
+//! that does the I/O.
 //!
 //! The shell chooses only where and when a job runs, so the simulator runs the same steps.
 

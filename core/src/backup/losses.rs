@@ -1,4 +1,9 @@
-//! Tells objects that the bucket has lost from changes that no leader has uploaded.
+//! Finds the cause of a gap in a backup: either the bucket has lost objects, or no leader ever
+//! uploaded those changes.
+//!
+//! A gap lies between two *spans*, each of which is a *base* (a full copy of the store) and the
+//! *segments* of changes that follow it. A *heartbeat* is an object in which a leader records what
+//! it has uploaded.
 //!
 //! ```text
 //!   segments     ---|---|   |---|   |---base
@@ -17,11 +22,11 @@ use super::catalog::{Catalog, Span};
 use super::contents::HEARTBEAT_GRACE_MS;
 use super::heartbeat::{Heartbeat, HeartbeatName};
 
-/// The most heartbeats that a survey reads.
+/// The most heartbeats that `count` reads.
 const READ_MAX: usize = 64;
 
-/// The spans after which the bucket has lost objects. The heartbeats are in order. `own` is the
-/// present one of a leader who asks, which is newer than the bucket's.
+/// Returns the spans after which the bucket has lost objects. `heartbeats` must be in order. If the
+/// caller is the leader, `own` is its current heartbeat, which is newer than the stored one.
 pub(super) fn spans_before<'a>(
     catalog: &'a Catalog,
     heartbeats: &[Heartbeat],
@@ -33,7 +38,7 @@ pub(super) fn spans_before<'a>(
     catalog.gaps().filter(is_loss).map(|[before, _]| before).collect()
 }
 
-/// Counts the losses for a survey, which reads only the heartbeats around gaps.
+/// Counts the losses for the leader's periodic check. Reads only the heartbeats around gaps.
 pub(super) fn count(
     bucket: &dyn Bucket,
     catalog: &Catalog,
@@ -43,19 +48,20 @@ pub(super) fn count(
     let names: Vec<_> =
         listed.iter().map(|(name, _)| *name).filter(|name| !name.is_probe()).collect();
     let gaps: Vec<_> = catalog.gaps().map(between).collect();
-    let is_near_gap = |at: &usize| {
-        let end = names.get(at + 1).map_or(u64::MAX, |next| next.index);
-        gaps.iter().any(|gap| names[*at].index <= gap.end && gap.start <= end)
+    let is_near_gap = |nth: &usize| {
+        let end = names.get(nth + 1).map_or(u64::MAX, |next| next.index);
+        gaps.iter().any(|gap| names[*nth].index <= gap.end && gap.start <= end)
     };
     let near = (0..names.len()).rev().filter(is_near_gap).take(READ_MAX);
-    // Credentials need not allow reads.
+    // Ignore errors: the credentials may not allow reading.
     let mut heartbeats: Vec<_> =
-        near.filter_map(|at| Heartbeat::read(bucket, names[at]).ok()?).collect();
+        near.filter_map(|nth| Heartbeat::read(bucket, names[nth]).ok()?).collect();
     heartbeats.reverse();
     spans_before(catalog, &heartbeats, own).len()
 }
 
-/// The entries between two spans. Each range here leads from one entry's state to another's.
+/// The entries between two spans. Ranges in this file exclude the entry `start` and include the
+/// entry `end`.
 fn between([before, after]: [&Span; 2]) -> Range<u64> {
     before.last().position.index..after.first().position.index
 }
@@ -87,19 +93,20 @@ fn has_loss(
         }
         let next = heartbeats.get(number + 1);
         let term = heartbeat.name.term;
-        // A leader need not guess what it has uploaded, or skipped, since its last heartbeat.
+        // The leader that asks knows exactly what it has uploaded, which was checked above.
         if own.is_some_and(|own| own.name.term == term) {
             return false;
         }
         let end = next.map_or(u64::MAX, |next| next.name.index);
-        // Otherwise later segments may be those of a leader that wrote no heartbeat.
+        // Unless the next heartbeat directly follows this one, later segments may be those of a
+        // leader that wrote no heartbeat.
         let is_next_known =
             next.is_none_or(|next| next.name.term == term || next.term_before == term);
         is_next_known && is_missing(&last_uploads(catalog, heartbeat, end.min(gap.end)))
     })
 }
 
-/// The parts of a gap that no sound segment has.
+/// Returns the parts of a gap that no undamaged segment covers.
 fn missing(catalog: &Catalog, gap: &Range<u64>) -> Vec<Range<u64>> {
     let names = catalog.objects.iter().map(|object| object.name);
     let mut segments: Vec<(u64, u64)> = names
@@ -124,7 +131,7 @@ fn last_uploads(catalog: &Catalog, heartbeat: &Heartbeat, end: u64) -> Range<u64
     let objects = &catalog.objects;
     let from = heartbeat.last.position.index;
     let later = &objects[objects.partition_point(|object| object.name.index() <= from)..];
-    // After a gap, the parts of a base do not wait for earlier segments.
+    // Only segments count: after a gap, a base is uploaded without waiting for earlier segments.
     let segments = later.iter().map(|object| object.name).filter(|name| name.after().is_some());
     let close = segments.take_while(|name| {
         let passed_ms = name.last.time_ms.wrapping_sub(heartbeat.last.time_ms);

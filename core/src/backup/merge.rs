@@ -1,5 +1,9 @@
 //! Merges runs of small segments, so that a long retention needs few objects.
 //!
+//! A *segment* is an object of the backup with the changes of consecutive entries. A *span* is a
+//! *base*, a full copy of the store, with the segments that follow it without a gap. A *survey* is
+//! the leader's periodic listing of the bucket.
+//!
 //! ```text
 //!   one survey      |--|--|--|--|--|     are read, and written again as     |--------------|
 //!   the next one    reads that back, and deletes the segments that it has
@@ -7,8 +11,9 @@
 //!
 //! A merged segment is an ordinary one with all changes of its parts, so each revision stays.
 //!
-//! Invariant: a segment is deleted only for a longer one that was read and has both its ends. So
-//! two leaders that see different lists cannot each delete the copy that the other relies on.
+//! Invariant: a segment is deleted only after a longer segment was read back and contains both its
+//! ends. So two leaders that see different listings cannot each delete the copy that the other
+//! relies on.
 
 use alloc::vec::Vec;
 
@@ -19,7 +24,8 @@ use super::catalog::Span;
 use super::change::Body;
 use super::name::{Kind, Name, Point, Position};
 
-/// Bytes of a full segment for each part that a merged one may have: 1,024 parts in a server.
+/// The size of a full segment divided by this is the most parts of a merged segment: 1,024 in a
+/// server.
 pub(super) const BYTES_PER_PART: u64 = 4_096;
 /// The most bytes of changes in a merged segment, in full segments.
 pub(super) const MERGED_SEGMENTS: u64 = 2;
@@ -43,8 +49,8 @@ pub(super) struct MergedSegment {
     pub(super) parts: Vec<Name>,
 }
 
-/// Finds the runs of a span after entry `from` that will not grow any more. `terms` has the
-/// entries at which leaders began, in order.
+/// Finds the runs of segments in a span, after entry `from`, that will not grow any more. `terms`
+/// has the index at which each leader began, in ascending order.
 pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) -> Vec<MergeRun> {
     let parts_max = (segment_bytes / BYTES_PER_PART).max(4) as usize;
     let bytes_max = MERGED_SEGMENTS * segment_bytes;
@@ -56,7 +62,8 @@ pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) ->
     let mut bases = span.bases.iter().map(|base| base.point.position.index).peekable();
     for segment in &span.segments {
         let last = segment.name.last;
-        // A leader's first segment has earlier changes with its own times. Readers find it by name.
+        // A leader's first segment repeats earlier changes with that leader's timestamps. A restore
+        // finds this segment by its name, so a run ends before it.
         let term = terms.get(terms.partition_point(|start| *start <= before.position.index));
         if term.is_some_and(|start| *start <= last.position.index) {
             runs.push(MergeRun { after, parts: core::mem::take(&mut parts), bytes_max });
@@ -66,15 +73,15 @@ pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) ->
         let has_base = bases.peek().is_some_and(|base| *base <= last.position.index);
         while bases.next_if(|base| *base <= last.position.index).is_some() {}
         // Names must go on showing where a base joins, and where a clock was set back.
-        let stays = has_base
+        let stays_unmerged = has_base
             || last.time_ms < before.time_ms
             || last.position.index <= from
             || segment.bytes >= segment_bytes / LARGE_PART;
-        if !stays {
+        if !stays_unmerged {
             parts.push(segment.name);
             bytes += segment.bytes;
         }
-        if stays || parts.len() >= parts_max || bytes >= bytes_max {
+        if stays_unmerged || parts.len() >= parts_max || bytes >= bytes_max {
             runs.push(MergeRun { after, parts: core::mem::take(&mut parts), bytes_max });
             after = last.position;
             bytes = 0;
@@ -86,7 +93,7 @@ pub(super) fn runs(span: &Span, from: u64, terms: &[u64], segment_bytes: u64) ->
 }
 
 impl MergeRun {
-    /// Writes merged segments for it: several if its changes are too large for one.
+    /// Writes the run as one merged segment, or as several if its changes are too large for one.
     pub(super) fn merge(&self, bucket: &dyn Bucket) -> Result<(), Fault> {
         let mut body = Vec::new();
         let mut count = 0;
@@ -98,7 +105,7 @@ impl MergeRun {
                 return Err(Fault::Damaged(*name, "it belongs to another history".into()));
             }
             part.changes.retain(|change| change.index > last.position.index);
-            // Encoded bodies add up to the body with all their changes.
+            // Concatenated protobuf messages decode as one message with all their changes.
             part.encode(&mut body).expect("a vector grows");
             last = name.last;
             count += 1;
@@ -139,7 +146,8 @@ impl MergedSegment {
         let is_merged = |part: &&Name| {
             part.after().is_some_and(|after| body.has(after)) && body.has(part.last.position)
         };
-        // While the last part is there, the next survey finds what a failure has left.
+        // Delete the last part last: as long as it exists, the next survey finds the parts that a
+        // failed deletion has left.
         let (last, others): (Vec<Name>, Vec<Name>) =
             self.parts.iter().filter(is_merged).partition(|part| part.last == self.merged.last);
         bucket.delete(&others)?;

@@ -1,4 +1,7 @@
-//! Names of objects. They say enough to plan a restore from a list of the bucket.
+//! The names of a backup's objects. They say enough to plan a restore from a listing of the bucket.
+//!
+//! An object is either a *segment*, with the changes of consecutive entries, or a *part* of a
+//! *base*, which is a full copy of the store.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -7,25 +10,26 @@ use core::fmt;
 use crate::rng::mix;
 use crate::schema::Progress;
 
-/// One history of a cluster, under one key.
+/// The folder for one history of a cluster, under one encryption key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timeline {
-    /// Follows from the cluster's ID and from how the cluster began, or is drawn at a branch.
+    /// Derived from the cluster's ID and from how the cluster began, or random if it branched off
+    /// another timeline.
     pub id: u64,
     /// Identifies the key of its objects; 0 if they are not encrypted.
     pub key: u32,
 }
 
-/// The state after an entry.
+/// Identifies the state after an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     /// The entry's index.
     pub index: u64,
-    /// The state's digest, combined with the entry's term.
+    /// The state's digest, a hash over all writes so far, combined with the entry's term.
     pub digest: u64,
 }
 
-/// A position, as users name it.
+/// A position with the revision and time by which users refer to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Point {
     /// The position.
@@ -57,9 +61,11 @@ pub enum Kind {
     },
     /// A part of a base.
     Part {
-        /// Tells bases at one entry apart: members differ in how far their compaction has come.
+        /// Distinguishes bases taken at the same entry, which can differ in how far each member's
+        /// compaction has come.
         attempt: u32,
-        /// Whether its writer knew of a gap before it. Any other gap is an object that was lost.
+        /// Whether its writer knew of a gap before the base. A gap that is not marked so means that
+        /// an object was lost.
         follows_gap: bool,
         /// Counts from 0.
         number: u32,

@@ -1,8 +1,10 @@
-//! A leader's look at the other timelines in its bucket: whether one is being written, and whether
-//! one has replaced its own.
+//! Lets a leader watch the other timelines in its backup bucket, to find out whether another
+//! cluster writes to one, and whether one has replaced the leader's own.
 //!
-//! Old timelines stay until an operator removes them. So a search lists the heartbeats only of
-//! those that are new to it, and of one more in turn.
+//! A *timeline* holds the objects of one history of a cluster, and its leaders regularly write
+//! *heartbeat* objects to it. Old timelines stay until an operator removes them. So a search lists
+//! the heartbeats only of timelines that it has not seen before, and of one known timeline,
+//! round-robin.
 
 use alloc::collections::VecDeque;
 
@@ -12,11 +14,12 @@ use super::name::Timeline;
 use super::owner::Owner;
 use crate::schema::origin::Cause;
 
-/// Most timelines that are remembered, and that are new to one search.
+/// The most timelines that are remembered. `NEW_MAX` is the most that one search adds.
 const KNOWN_MAX: usize = 256;
 const NEW_MAX: usize = 8;
 
-/// A timeline that has continued this leader's, on its own machines, while it did not run.
+/// A timeline that continued this leader's timeline, on the same machines, while this leader was
+/// down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Successor {
@@ -26,14 +29,15 @@ pub struct Successor {
     pub timeline: Timeline,
     /// The revision at its last heartbeat.
     pub revision: i64,
-    /// Whether that began with a recovery, rather than a restore.
+    /// Whether the later timeline began with a recovery, rather than a restore.
     pub is_recovered: bool,
 }
 
 /// The knowledge that one search leaves to the next. All times are those of the bucket.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Neighbours {
-    /// Each with the time of its last heartbeat. The one to look at next is the first.
+    /// The timelines seen so far, each with the time of its last heartbeat. The first is listed
+    /// next.
     known: VecDeque<(Timeline, u64)>,
     /// The time of the last heartbeat in the leader's own timeline, at the last search.
     own_ms: Option<u64>,
@@ -68,10 +72,11 @@ impl Neighbours {
             let Some(heartbeat) = Heartbeat::read(bucket, name)? else { continue };
             let origin = heartbeat.origin;
             let is_recovered = origin.cause() == Cause::Recovery;
-            // Further timelines may lie between both, so it need not name this one as its parent.
+            // Further timelines may lie between the two, so `other` need not name `own` as its
+            // parent.
             let continues = is_recovered || origin.cause() == Cause::Restore;
-            // A copy in an isolated network may have the same owner, but the cluster outlives its
-            // beginning.
+            // A copy in an isolated network may have the same secret and addresses. But the
+            // original cluster goes on writing after a copy has begun.
             let had_ended = own_ms.is_some_and(|own_ms| own_ms <= origin.time_ms);
             let revision = heartbeat.last.revision;
             let is_newest = self.successor.is_none_or(|found| found.revision < revision);

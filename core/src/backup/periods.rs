@@ -1,4 +1,5 @@
-//! A leader's heartbeats, and its search for other writers of its timeline.
+//! Writes a leader's heartbeats, and searches for other writers of its *timeline*, the backup of
+//! its cluster's history.
 //!
 //! ```text
 //!   elected --> Unchecked --no other writer--> Writing --another writer--> Shared
@@ -28,10 +29,11 @@ use crate::time::{Duration, Time};
 
 /// The time between heartbeats.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
-/// The time for which a heartbeat keeps its name, which gets 900 versions in it.
+/// How long a heartbeat keeps its name. In that time, the bucket gets 900 versions of the object.
 const RENAME_INTERVAL: Duration = Duration::from_secs(45 * 60);
-/// Old names in a row that cannot be deleted, after which a refusal brings no new one. A bucket
-/// that neither replaces nor deletes objects would otherwise fill up with heartbeats.
+/// After this many old names in a row could not be deleted, a failed write no longer causes a
+/// rename. A bucket that neither replaces nor deletes objects would otherwise fill up with
+/// heartbeats.
 const UNDELETED_MAX: u32 = 256;
 /// The time between searches for other writers.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(15);
@@ -39,7 +41,8 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(15);
 const COMPARED_LEADERS: usize = 3;
 /// The time after a failure, and between requests for a new timeline.
 const RETRY: Duration = Duration::from_millis(500);
-/// Searches that fail although the bucket has taken a write, before uploads begin without one.
+/// How many searches may fail while the bucket accepts writes, before uploads begin without a
+/// search.
 const FAILED_SEARCHES_MAX: u32 = 4;
 /// The time for which the metrics show a finding of a search.
 const FINDING_SHOWN: Duration = Duration::from_secs(3_600);
@@ -49,7 +52,7 @@ const FINDING_SHOWN: Duration = Duration::from_secs(3_600);
 enum TimelineAccess {
     /// No search for other writers has succeeded yet.
     Unchecked {
-        /// After a search has failed, a write tells whether the bucket is away.
+        /// After a failed search, a probe is written to find out whether the bucket is unreachable.
         is_probe_due: bool,
         /// Searches that have failed since such a write succeeded, if one has.
         failures: Option<u32>,
@@ -59,7 +62,7 @@ enum TimelineAccess {
     Shared,
 }
 
-/// The restore that a machine would make without data.
+/// Whether this machine would restore the backup if it started without data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RestoreFlags {
     Absent,
@@ -160,7 +163,7 @@ impl Periods {
         }
     }
 
-    /// Begins the next period.
+    /// Begins the next period at the point `at`, with the heartbeat number `number`.
     pub(super) fn begin(&mut self, now: Time, number: u32, at: Point) {
         let present = &mut self.present;
         present.name.number = number;
@@ -189,8 +192,8 @@ impl Periods {
         self.is_name_written = false;
     }
 
-    /// The name that is deleted after the first write of the present one. The name between them
-    /// stays, because a reader may just have listed it.
+    /// The old name to delete after the first write under the present name. The name in between
+    /// stays, because a restore may just have listed it.
     fn obsolete_name(&self) -> Option<HeartbeatName> {
         let name = self.present.name;
         let is_due = !self.is_name_written && self.present.renames >= 2;
@@ -243,7 +246,7 @@ impl Periods {
         if self.may_write() { self.search_at.min(self.heartbeat_at) } else { self.search_at }
     }
 
-    /// Whether it is time to ask for a new timeline, once more.
+    /// Returns whether to ask for a new timeline now, and if so schedules the next request.
     pub(super) fn poll_branch(&mut self, now: Time) -> bool {
         let is_due = self.is_shared() && self.search_at <= now;
         if is_due {
@@ -252,7 +255,8 @@ impl Periods {
         is_due
     }
 
-    /// `damaged` returns the objects that a heartbeat names.
+    /// Returns the heartbeat or search that is due. `damaged` supplies the damaged objects that a
+    /// heartbeat lists.
     pub(super) fn poll(&self, now: Time, damaged: impl FnOnce() -> Vec<Name>) -> Option<Work> {
         if now < self.poll_timeout() {
             return None;
@@ -280,7 +284,8 @@ impl Periods {
                 let name = HeartbeatName { number: 0, ..self.present.name };
                 Some(Work::Heartbeat(Heartbeat { name, ..self.present.clone() }.into(), None))
             }
-            // The first term has no leader, and the term of a branch has none of this timeline.
+            // Expect no predecessor in term 1, which has no leader, nor in the term in which this
+            // timeline branched off, whose leader wrote to the parent.
             TimelineAccess::Unchecked { .. } => {
                 Some(search(Some(term_before).filter(|term| *term > origin.term.max(1))))
             }
@@ -351,7 +356,12 @@ impl Periods {
     }
 
     /// Returns whether this leader must give way to a successor.
-    fn follow_neighbours(&mut self, now: Time, mut found: Neighbours, flags: RestoreFlags) -> bool {
+    fn apply_neighbour_search(
+        &mut self,
+        now: Time,
+        mut found: Neighbours,
+        flags: RestoreFlags,
+    ) -> bool {
         let is_unwanted = |successor: &Successor| match flags {
             _ if successor.is_recovered => true,
             RestoreFlags::Absent => false,
@@ -370,7 +380,11 @@ impl Periods {
     pub(super) fn on_searched(&mut self, now: Time, found: SearchResult, flags: RestoreFlags) {
         self.search_at = now + SEARCH_INTERVAL;
         let found = found.map(|(writers, neighbours)| {
-            if self.follow_neighbours(now, neighbours, flags) { Writers::Other } else { writers }
+            if self.apply_neighbour_search(now, neighbours, flags) {
+                Writers::Other
+            } else {
+                writers
+            }
         });
         self.access = match (found, self.access) {
             (Ok(Writers::Other), _) => {
@@ -441,7 +455,8 @@ impl WriterSearch {
         if self.is_first && read.last().is_some_and(|last| self.owner.is_copy_of(&last.owner)) {
             return Ok(Writers::Other);
         }
-        // Restores refuse all that follows the writes of two copies, whoever has added it.
+        // A restore refuses everything after the point where two copies have both written, so this
+        // timeline is of no further use.
         if mixed_from(&read).is_some() {
             return Ok(Writers::Other);
         }

@@ -1,11 +1,13 @@
-//! Computes the rows of a past state from a base and segments.
+//! Computes the rows of a past state from a backup: from a *base*, which is a full copy of the
+//! store, and the *segments* after it, which hold the changes of consecutive entries.
 //!
 //! ```text
 //!   first pass    the base's small tables, all segments   --> leases, users, members, ...
 //!   second pass   the base's records, all segments        --> records, in order, object by object
 //! ```
 //!
-//! So the values of keys never are in memory all at once.
+//! A *record* is one revision of a key. Records are streamed in the second pass, so the values of
+//! all keys are never in memory at once.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -19,7 +21,7 @@ use super::name::{Name, Point};
 use crate::schema::{DIGEST, RowKey, meta, record};
 use crate::storage::{Rows, Table, Write};
 
-/// More revisions than a cluster makes in a millisecond, and in a day.
+/// An upper bound of the revisions that a cluster makes in a millisecond.
 pub(super) const REVISIONS_PER_MS: i64 = 1_000;
 const REVISIONS_PER_DAY: i64 = REVISIONS_PER_MS * DAY_MS.cast_signed();
 pub(super) const DAY_MS: u64 = 86_400_000;
@@ -34,7 +36,8 @@ pub struct Route {
     pub(super) bounds: TargetBounds,
 }
 
-/// The last entry that a target admits, if that is between two indexes; else the nearer of those.
+/// Where a restore stops: at the last entry that `target` admits, clamped to the indexes `from` and
+/// `until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TargetBounds {
     pub(super) target: Target,
@@ -61,8 +64,9 @@ impl TargetBounds {
 pub enum History {
     /// All that the cluster had.
     Kept,
-    /// The caller marks them as compacted, so those that segments have replaced are left out.
-    /// Otherwise the restored store could be twice as large as the cluster's ever was.
+    /// Only the newest: the caller marks the history as compacted, so versions that segments have
+    /// replaced are left out. Otherwise the restored store could be twice as large as the cluster's
+    /// ever was.
     Compacted,
 }
 
@@ -73,7 +77,7 @@ pub struct Restore {
     pub point: Point,
     /// All rows but the records of keys.
     pub rows: Rows,
-    /// The objects with its records, and for each the last entry that earlier ones have.
+    /// The objects that hold its records, each with the last entry that earlier objects cover.
     sources: Vec<(Name, u64)>,
     /// With [`History::Compacted`], the last record of each key that segments have changed.
     newest: BTreeMap<Bytes, RowKey>,
@@ -107,13 +111,13 @@ impl Route {
         Ok(point)
     }
 
-    /// Makes the first pass.
+    /// Makes the first pass, which computes all rows except the records of keys.
     pub fn restore(&self, bucket: &dyn BucketRead, history: History) -> Result<Restore, Fault> {
         let parts: Vec<Name> = self.base.parts.iter().map(|part| part.name).collect();
         let mut rows = Rows::default();
         for name in &parts {
             let body = Body::read(bucket, name)?;
-            body.rows.iter().for_each(|row| keep(&mut rows, row));
+            body.rows.iter().for_each(|row| apply_unless_record(&mut rows, row));
             if body.rows.last().is_some_and(|row| row.record().is_some()) {
                 break;
             }
@@ -124,11 +128,11 @@ impl Route {
             if sources.last().is_none_or(|(last, _)| last != name) {
                 sources.push((*name, change.after().index));
             }
-            change.rows.iter().for_each(|row| keep(&mut rows, row));
+            change.rows.iter().for_each(|row| apply_unless_record(&mut rows, row));
             let records = change.rows.iter().filter_map(Row::record);
-            for (place, value) in records.filter(|_| history == History::Compacted) {
+            for (row_key, value) in records.filter(|_| history == History::Compacted) {
                 let key = record::load_key(value).unwrap_or_default();
-                newest.insert(Bytes::copy_from_slice(key), place);
+                newest.insert(Bytes::copy_from_slice(key), row_key);
             }
         })?;
         let applied = (Table::Meta, Bytes::from_static(meta::CONSISTENT_INDEX.as_bytes()));
@@ -137,8 +141,9 @@ impl Route {
     }
 }
 
-/// Applies a row that is no record. It is copied, or it would keep its whole object in memory.
-fn keep(rows: &mut Rows, row: &Row) {
+/// Applies a row, unless it is a record. The row is copied, because a slice of its object would
+/// keep the whole object in memory.
+fn apply_unless_record(rows: &mut Rows, row: &Row) {
     if let Some(table) = Table::from_number(row.table).filter(|table| *table != Table::Key) {
         let key = Bytes::copy_from_slice(&row.key);
         rows.write(&[Write {
@@ -162,29 +167,30 @@ impl Restore {
         self.sources.iter().map(|(name, _)| *name).collect()
     }
 
-    /// The keys and values of the records that the source of this number contributes.
+    /// Makes the second pass over one object: `source` is its position in `sources()`, and `bytes`
+    /// its body. Returns the keys and values of the records that the restore needs from it.
     pub fn records(&self, source: usize, bytes: Bytes) -> Result<Vec<(Bytes, Bytes)>, Fault> {
         let (name, after) = &self.sources[source];
         let Body { changes, rows } = Body::parse(name, bytes)?;
-        let is_due =
+        let is_in_range =
             |change: &Change| *after < change.index && change.index <= self.point.position.index;
         let rows = rows
             .into_iter()
-            .chain(changes.into_iter().filter(is_due).flat_map(|change| change.rows));
+            .chain(changes.into_iter().filter(is_in_range).flat_map(|change| change.rows));
         let needed = rows.filter(|row| row.record().is_some_and(|record| self.is_needed(record)));
         Ok(needed.filter_map(|row| Some((row.key, row.value?))).collect())
     }
 
-    fn is_needed(&self, (place, value): (RowKey, &Bytes)) -> bool {
+    fn is_needed(&self, (row_key, value): (RowKey, &Bytes)) -> bool {
         let newest = record::load_key(value).ok().and_then(|key| self.newest.get(key));
-        newest.is_none_or(|newest| *newest == place && !place.is_tombstone)
+        newest.is_none_or(|newest| *newest == row_key && !row_key.is_tombstone)
     }
 }
 
 /// A revision beyond all that a cluster can have served until `now_ms`, if its backup ends at
 /// `newest`. It changes once a day, so members that are restored one after the other agree.
 pub fn raised_revision(newest: Point, now_ms: u64) -> i64 {
-    // One day for the part of a day, and one for clocks that differ.
+    // Add one day for the rounding down, and one for clocks that differ.
     let days = now_ms.saturating_sub(newest.time_ms) / DAY_MS + 2;
     newest.revision.saturating_add(days.cast_signed().saturating_mul(REVISIONS_PER_DAY))
 }

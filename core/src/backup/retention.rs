@@ -1,14 +1,18 @@
-//! Finds the objects that no promised state needs.
+//! Finds the objects of a backup that have expired.
+//!
+//! A restore needs a *base*, which is a full copy of the store, and the *segments* of changes after
+//! it. A base with the segments that follow it without a gap is a *span*.
 //!
 //! ```text
 //!   base ---- base ---- base -----|------ base -----> now
 //!   '--- expired ----'            now - retention
 //! ```
 //!
-//! The promise: each state since `now - retention` that can be restored stays so.
+//! The guarantee: each restorable state since `now - retention` stays restorable.
 //!
 //! Invariants:
-//! - One wrong clock deletes nothing early: the member's and the bucket's must both call it old.
+//! - One wrong clock deletes nothing early: an object must be old by both the member's clock and
+//!   the bucket's.
 //! - Nothing is deleted before the bases that replace it were read back.
 //! - Segments are kept by their index, also duplicates. So two leaders that see different lists
 //!   cannot each delete the copy that the other relies on.
@@ -75,7 +79,8 @@ fn expired_heartbeats(
 ) -> Vec<HeartbeatName> {
     let probes = all.iter().filter(|(name, _)| name.is_probe());
     let periods = all.iter().filter(|(name, _)| !name.is_probe());
-    // A period ends before the next one begins. The newest heartbeat stays, with the origin.
+    // A period, the time that one heartbeat covers, ends before the next one begins. The newest
+    // heartbeat always stays, because it records where the timeline branched off.
     let ends = periods.clone().skip(1).map(|(next, _)| next.index);
     let ended = periods.zip(ends).filter(|(_, end)| *end < kept_from).map(|(period, _)| period);
     let old = ended.chain(probes).filter(|(_, stored_ms)| *stored_ms < cutoff);
@@ -89,11 +94,11 @@ pub(super) fn abandoned(catalog: &Catalog, cutoff: u64) -> Option<Expired> {
         Kind::Part { attempt, .. } => Some((object.name.last, attempt)),
         Kind::Segment { .. } => None,
     };
-    let is_left = |object: &Object| {
+    let is_leftover = |object: &Object| {
         matches!(object.name.kind, Kind::Part { is_last: false, .. }) && object.stored_ms < cutoff
     };
     let bases = catalog.objects.chunk_by(|a, b| attempt(a) == attempt(b));
-    let parts = bases.filter(|parts| parts.iter().all(is_left)).flatten();
+    let parts = bases.filter(|parts| parts.iter().all(is_leftover)).flatten();
     let names: Vec<Name> = parts.map(|part| part.name).collect();
     (!names.is_empty()).then(|| Expired { names, ..Expired::default() })
 }
@@ -104,10 +109,12 @@ impl Expired {
         self.names.iter().map(Name::index).max().unwrap_or(0)
     }
 
-    /// Deletes them, unless a base that replaces them is damaged.
+    /// Deletes the expired objects, unless a base that replaces them is damaged.
     pub(super) fn delete(&self, bucket: &dyn Bucket) -> Result<(), Fault> {
         self.replacements.iter().try_for_each(|name| Body::read(bucket, name).map(drop))?;
-        // If the rest fails, it is unused. A base that lacks another part would look damaged.
+        // Delete the last part of each base first. If the other deletions fail, the remains look
+        // like an unfinished base; with its last part but without another, a base would look
+        // damaged.
         let is_last = |name: &&Name| matches!(name.kind, Kind::Part { is_last: true, .. });
         let (last_parts, others): (Vec<Name>, Vec<Name>) = self.names.iter().partition(is_last);
         bucket.delete(&last_parts)?;

@@ -1,10 +1,11 @@
-//! The work that a [survey](super::survey) has planned, and what a leader remembers of it.
+//! Runs the tasks that a [survey](super::survey), the leader's periodic listing of the backup's
+//! bucket, has planned, and keeps their results for the next survey.
 //!
 //! To *scrub* is to read stored objects again, a few at a time, so that damage is found before a
 //! restore needs them. A *sample* is one recent small upload that is read between two surveys.
 //!
-//! Each task is safe by itself, whenever it runs. One that finds damage ends the plan, since the
-//! others may rely on the damaged object.
+//! Each task is safe by itself, whenever it runs. A task that finds damage cancels the remaining
+//! ones, since they may rely on the damaged object.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

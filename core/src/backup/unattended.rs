@@ -1,16 +1,20 @@
-//! The rules of a restore that nobody attends, as with `--restore-from`.
+//! Decides what an unattended restore, as with `--restore-from`, may restore.
+//!
+//! A *timeline* is the backup of one history of a cluster; each restore begins a new one. Its
+//! *owner* is the secret and the addresses of the cluster that writes it.
 //!
 //! ```text
 //!   a -------------|                   the settings that restored b still name this state of a,
 //!          '---- b ---------|          but b has the writes since
 //! ```
 //!
-//! Settings outlive the restore for which they were made. So a state is restored in place of a
-//! later timeline only if they name that timeline as given up. The restore begins a still later
-//! one, so the same settings never give up a second cluster.
+//! Settings outlive the restore for which they were made. So an older state replaces a later
+//! timeline only if the settings name that timeline as *given up*. The restore then begins a still
+//! later timeline, so the same settings never discard the writes of a second cluster.
 //!
-//! A later timeline of another owner is a copy if the chosen one has gone on beside it. Otherwise
-//! it may also be the cluster on new machines, so only the operator can tell.
+//! A later timeline of another owner belongs to a copy if the chosen timeline was still written
+//! after the later one began. Otherwise it may also be the same cluster on new machines, and only
+//! the operator can tell.
 
 use alloc::format;
 use alloc::string::String;
@@ -23,10 +27,10 @@ use super::neighbours::Successor;
 use super::owner::Owner;
 use crate::schema::origin::Cause;
 
-/// The time in which a running cluster writes a heartbeat, also if it has to elect a leader.
+/// A running cluster writes a heartbeat object within this time, even if it has to elect a leader.
 pub const SILENCE_MS: u64 = HEARTBEAT_GRACE_MS + 2_000;
 
-/// The time in which a follower that works has applied what its leader has uploaded.
+/// A healthy follower applies what its leader has uploaded within this time.
 const LAG_MS_MAX: u64 = 2_000;
 
 const KEEP_OR_GIVE_UP: &str = "To keep those writes, move this member's data away, and start all \
@@ -54,9 +58,10 @@ pub enum Obstacle {
         chosen: Timeline,
         /// The latest one.
         later: Timeline,
-        /// The last state of that.
+        /// The last state of the latest timeline.
         last: Point,
-        /// Whether the source has that state. Otherwise only the destination has.
+        /// Whether the restore's source has that state. Otherwise only the backup's destination has
+        /// it.
         is_in_source: bool,
     },
     /// A later timeline may be that of the cluster on other machines, or that of a copy.
@@ -80,7 +85,7 @@ pub enum Objection {
 /// Chooses the timeline that the machines of this `owner` restore. `destination` is the content of
 /// `--backup-url`: the same as `source`, that of another location, or empty.
 ///
-/// [`Contents::find`] then refuses a state behind a lost or damaged object.
+/// [`Contents::find`] then refuses a state that comes after a lost or damaged object.
 pub fn choose(
     request: Request,
     source: &Inventory,
@@ -95,7 +100,7 @@ pub fn choose(
     let Some(own) = source.timelines.get(&chosen) else {
         return Err(Obstacle::Unclear(Unclear::Absent(chosen.id)));
     };
-    // Its original may have been removed, or may have written nothing yet.
+    // The timeline may be a copy's, whose original was removed or has written nothing yet.
     let is_of_others = own.owner().is_some_and(|it| owner.is_foreign_to(it));
     if request.timeline.is_none() && has_branched(own) && is_of_others {
         return Err(Obstacle::Unclear(Unclear::Several(source.in_order())));
@@ -110,14 +115,14 @@ pub fn choose(
             Some(0) => false,
             Some(parent) if parent == chosen.id => true,
             // The timelines in between may have been removed, so descent is not required.
-            _ => beginning(other) > beginning(own),
+            _ => age_key(other) > age_key(own),
         }
     };
     let is_foreign = |other: &Contents| !is_owned(other) && other.is_foreign_to(own);
     let is_copy = |other: &Contents| is_foreign(other) && own.has_gone_on_beside(other);
     let all = source.timelines.iter().chain(&destination.timelines);
     let later = all.filter(is_later).filter(|(_, other)| !is_copy(other));
-    let latest = later.max_by_key(|(_, other)| (beginning(other), other.last()));
+    let latest = later.max_by_key(|(_, other)| (age_key(other), other.last()));
     let Some((&later, contents)) = latest else { return Ok(chosen) };
     if request.given_up == Some(later.id) {
         return Ok(chosen);
@@ -132,7 +137,7 @@ pub fn choose(
     Err(Obstacle::Superseded { chosen, later, last, is_in_source })
 }
 
-/// Whether it began because another cluster had written to its parent.
+/// Whether the timeline began because another cluster had written to its parent.
 fn has_branched(contents: &Contents) -> bool {
     contents.origin().is_some_and(|origin| origin.cause() == Cause::Copy)
 }
@@ -216,19 +221,22 @@ pub(crate) fn explain_successor(successor: Successor) -> String {
     )
 }
 
-/// Orders timelines. Each restore raises the revision beyond all others, whatever the clocks say.
-fn beginning(contents: &Contents) -> (i64, u64) {
+/// A key that orders timelines by age. The revision comes first, because each restore raises it
+/// beyond all others, whatever the clocks say.
+fn age_key(contents: &Contents) -> (i64, u64) {
     match contents.origin() {
         Some(origin) => (origin.first_revision, origin.time_ms),
         None => (contents.first().revision, contents.first().time_ms),
     }
 }
 
-/// The ends of the timelines in `destination` whose cluster a restore of `chosen` replaces. If they
-/// move within [`SILENCE_MS`], that cluster runs elsewhere. No two clocks are compared.
+/// Returns the ends of the timelines in `destination` whose cluster a restore of `chosen` would
+/// replace. If an end advances within [`SILENCE_MS`], that cluster still runs elsewhere. This needs
+/// no comparison of clocks.
 pub fn replaced_ends(request: Request, chosen: Timeline, destination: &Inventory) -> Vec<Point> {
     let original = destination.timelines.get(&chosen);
-    // A copy may go on. The cluster itself cannot have moved there, says the operator.
+    // A copy may keep running: by giving its timeline up, the operator says that the cluster itself
+    // has not moved there.
     let is_copy = |other: &Contents| original.is_some_and(|it| other.is_foreign_to(it));
     let replaced = destination.timelines.iter().filter(|(timeline, contents)| {
         let is_given_up = Some(timeline.id) == request.given_up;

@@ -1,4 +1,4 @@
-//! The memory budget: one size for all that a member keeps in memory only to be faster.
+//! Divides one memory budget among the caches and buffers that a member keeps only for speed.
 //!
 //! ```text
 //!   256 MiB, or a quarter of the member's limit
@@ -6,11 +6,12 @@
 //!                                          '------ the caches: at most twice the data
 //! ```
 //!
-//! fjall's share does not shrink with the limit, since a database keeps the buffers it began with.
+//! fjall is the LSM tree in which the store keeps its tables. Its share does not shrink with the
+//! memory limit, because a fjall database keeps the buffer sizes that it was created with.
 
-/// The budget of a member without a limit.
+/// The largest budget, which a member without a memory limit also gets.
 const BYTES_MAX: u64 = 256 << 20;
-/// The caches of a store without data.
+/// The total size of the caches of a store that is empty or very small.
 const CACHES_BYTES_MIN: u64 = 2 << 20;
 
 /// The parts of the budget, in bytes. Each is allocated on demand.
@@ -21,25 +22,25 @@ pub struct MemoryBudget {
     pub log: u64,
     /// Rows that wait for the store's next checkpoint.
     pub new_rows: u64,
-    /// Records that were read.
+    /// The cache of records, each of which is one revision of a key.
     pub records: u64,
-    /// Answers made of neighbouring records.
+    /// The cache of range responses, which consist of neighbouring records.
     pub ranges: u64,
     /// Decompressed blocks of records.
     pub blocks: u64,
 }
 
 impl MemoryBudget {
-    /// The budget of a member with this limit, whose store has so many bytes in use.
+    /// Computes the budget from the member's memory `limit` and the bytes in use in its store.
     pub fn new(limit: Option<u64>, data_bytes: u64) -> Self {
-        let part = limit.map_or(BYTES_MAX, |limit| BYTES_MAX.min(limit / 4)) / 32;
-        // Larger caches would mostly hold records that have been replaced. Small records need half
-        // as much memory again as they count in the store.
-        let caches = (20 * part).min(data_bytes.saturating_mul(2).max(CACHES_BYTES_MIN));
-        let records = (10 * part).min(caches / 10 * 7);
+        let one_32nd = limit.map_or(BYTES_MAX, |limit| BYTES_MAX.min(limit / 4)) / 32;
+        // Caches of more than twice the data would mostly hold replaced records. A small record
+        // takes about 1.5 times as much memory as it counts for in the store.
+        let caches = (20 * one_32nd).min(data_bytes.saturating_mul(2).max(CACHES_BYTES_MIN));
+        let records = (10 * one_32nd).min(caches / 10 * 7);
         let blocks = caches / 10;
         let ranges = caches - records - blocks;
-        Self { log: 8 * part, new_rows: part, records, ranges, blocks }
+        Self { log: 8 * one_32nd, new_rows: one_32nd, records, ranges, blocks }
     }
 }
 

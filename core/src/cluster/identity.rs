@@ -9,8 +9,8 @@ use prost::Message;
 
 use crate::evidence::LogState;
 
-/// A data directory's random ID, and the IDs of the directories that it has met. A member keeps it
-/// beside its log, and shows it to its peers. That of a peer is untrusted.
+/// A data directory's random ID, and the IDs of its peers' directories. A member stores this record
+/// beside its log, and sends it to its peers. A record received from a peer is untrusted.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Identity {
     #[prost(fixed64, tag = "1")]
@@ -22,14 +22,14 @@ pub struct Identity {
     /// Whether a peer has shown that this member had another directory before.
     #[prost(bool, tag = "4")]
     pub(crate) is_replacement: bool,
-    /// The first directory that this one has met of each other member.
+    /// For each other member, the ID of the first directory with which it was seen.
     #[prost(btree_map = "fixed64, fixed64", tag = "5")]
     pub(crate) peers: BTreeMap<u64, u64>,
-    /// The last committed entry when the process started, which it may not have applied yet. Each
-    /// start sets it anew.
+    /// The commit index when the process started; that entry may not be applied yet. Each start
+    /// sets it anew.
     #[prost(uint64, tag = "6")]
     pub(crate) committed: u64,
-    /// The member's log at the moment at which it shows this record. It is never stored.
+    /// The state of the member's log when it sends this record. It is never stored.
     #[prost(message, optional, tag = "7")]
     pub(crate) log: Option<LogState>,
 }

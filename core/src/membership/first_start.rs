@@ -1,12 +1,15 @@
-//! Whether a member without data has lost it, or starts for the first time.
+//! Decides whether a member without data has lost it, or starts for the first time.
+//!
+//! A member *has served* if it has run in its cluster before. The proof is that it is *published*:
+//! the membership has the name and client URLs that it announced at its start.
 
 use crate::ids::MemberId;
 
-/// Whether member `id` has served, by the members that others list, each with whether it is
-/// published. `None` if they cannot tell yet.
+/// Returns whether member `id` has served, or `None` if the peers cannot tell yet. `listed` has the
+/// members that the peers list, each with whether it is published.
 ///
-/// Members without data know of nobody that is published. They are believed only if all others
-/// have answered (`has_silent` is false).
+/// Peers that have no data themselves list nobody as published. Their answers count only if all
+/// other peers have answered too (`has_silent` is false).
 pub fn has_served(id: MemberId, listed: &[(MemberId, bool)], has_silent: bool) -> Option<bool> {
     if listed.contains(&(id, true)) {
         return Some(true);

@@ -1,7 +1,12 @@
-//! Read barriers in flight, by the context that raft answers with.
+//! Tracks the read barriers that this member has requested and that Raft has not yet answered.
 //!
-//! A context is member, boot and a counter: no two requests ever share one, so a late answer to an
-//! abandoned request cannot be taken for another's.
+//! A *read barrier* is a ReadIndex request: the leader answers with the index that a member must
+//! apply before it serves a linearizable read. The answer repeats the request's opaque *context*,
+//! by which this module finds the barrier again.
+//!
+//! A context consists of the member's ID, its *boot* number, which differs for each start of the
+//! process, and a counter. No two requests ever share a context, so a late answer to an abandoned
+//! request cannot be taken for the answer to another.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -11,11 +16,12 @@ use bytes::Bytes;
 use crate::ids::{BarrierId, MemberId};
 use crate::limits::PENDING_READS_MAX;
 
-/// Barriers asked for and not answered.
+/// The unanswered read barriers, by the counter in their context.
 #[derive(Debug)]
 pub(crate) struct Barriers {
     member: MemberId,
     boot: u64,
+    /// The number of barriers requested so far, which is the counter of the newest one.
     asked: u64,
     waiting: BTreeMap<u64, BarrierId>,
 }
@@ -30,7 +36,7 @@ impl Barriers {
         self.waiting.len()
     }
 
-    /// Adds a barrier; returns the context to ask raft with.
+    /// Registers a barrier, and returns the context for its ReadIndex request.
     pub(crate) fn ask(&mut self, barrier: BarrierId) -> Bytes {
         self.asked += 1;
         self.waiting.insert(self.asked, barrier);
@@ -38,18 +44,19 @@ impl Barriers {
         Bytes::from_iter(words.into_iter().flat_map(u64::to_be_bytes))
     }
 
-    /// Takes out the barriers that an answer to `context` settles: its own and all asked before it,
-    /// for which the later read index is as good.
+    /// Removes and returns the barriers that an answer with this context covers: its own barrier
+    /// and all earlier ones, for which a later read index is also safe. "Reached" only means
+    /// answered: a read must still wait until the read index is applied.
     pub(crate) fn take_reached(&mut self, context: &[u8]) -> Vec<BarrierId> {
-        let Some(asked) = self.own_counter(context) else { return Vec::new() };
-        if !self.waiting.contains_key(&asked) {
+        let Some(counter) = self.parse_own_counter(context) else { return Vec::new() };
+        if !self.waiting.contains_key(&counter) {
             return Vec::new();
         }
-        let later = self.waiting.split_off(&(asked + 1));
+        let later = self.waiting.split_off(&(counter + 1));
         core::mem::replace(&mut self.waiting, later).into_values().collect()
     }
 
-    /// Takes out all barriers, because none will be answered.
+    /// Removes and returns all barriers. Call it when none of them will be answered.
     pub(crate) fn take_lost(&mut self) -> Vec<BarrierId> {
         core::mem::take(&mut self.waiting).into_values().collect()
     }
@@ -64,12 +71,12 @@ impl Barriers {
         );
     }
 
-    fn own_counter(&self, context: &[u8]) -> Option<u64> {
+    fn parse_own_counter(&self, context: &[u8]) -> Option<u64> {
         let words = context.as_chunks::<8>();
-        let ([member, boot, asked], []) = words else { return None };
+        let ([member, boot, counter], []) = words else { return None };
         let is_own = u64::from_be_bytes(*member) == self.member.get()
             && u64::from_be_bytes(*boot) == self.boot;
-        is_own.then(|| u64::from_be_bytes(*asked))
+        is_own.then(|| u64::from_be_bytes(*counter))
     }
 }
 

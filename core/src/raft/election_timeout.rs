@@ -1,4 +1,6 @@
-//! Randomized election timeouts, derived from seed, member, boot, term and campaign alone.
+//! Randomized election timeouts that are reproducible. They depend only on the configured seed, the
+//! member's ID, its boot number (which differs for each start of the process), the term, and the
+//! number of campaigns so far.
 
 use crate::member::Config;
 use crate::rng::{Domain, sample, sample_below};

@@ -1,4 +1,4 @@
-//! Keeps a proposal out of the log once its call may have failed.
+//! Keeps a forwarded proposal out of the log once the client's call may have timed out.
 //!
 //! ```text
 //!   leader     ---timestamp------------------------| drops it from here on
@@ -7,11 +7,11 @@
 //!                                               deadline
 //! ```
 //!
-//! A leader puts a timestamp of its own clock into its appends, heartbeats and snapshots. So a
-//! follower knows a time which that clock will have reached at a call's deadline. That time is the
-//! proposal's "expiry", and is sent with it. A proposal that is in the log by then precedes every
-//! write that begins after the failure. The two clocks need not agree on the time, only on its
-//! rate.
+//! A leader puts a timestamp of its own clock into its appends, heartbeats and snapshots. From
+//! that, a follower computes a time which the leader's clock will have reached at a call's
+//! deadline. That time is the proposal's *expiry*, and is sent with the proposal. A proposal that
+//! is in the log by then precedes every write that begins after the call has failed. The two clocks
+//! need not show the same time, only run at about the same rate.
 //!
 //! Invariants
 //! - No expiry is later than the leader's clock at the deadline, if that clock runs at least seven
@@ -21,7 +21,7 @@
 use crate::ids::Term;
 use crate::time::Time;
 
-/// Divisor of an elapsed time: the most that the leader's clock may lose against this member's.
+/// The leader's clock may run slower than this member's by at most this fraction (1/8).
 const DRIFT_PART: u64 = 8;
 
 /// A leader's time in microseconds. It counts from 1, because 0 in a message means no timestamp.
@@ -43,7 +43,8 @@ struct ClockSample {
 }
 
 impl ClockSample {
-    /// The least that the leader's clock shows at a later time of this member.
+    /// Returns a lower bound of the leader's timestamp at `time`, a later time on this member's
+    /// clock.
     fn lower_bound_at(self, time: Time) -> u64 {
         let passed = time.0.saturating_sub(self.received_at.0) / 1_000;
         self.timestamp.saturating_add(passed - passed.div_ceil(DRIFT_PART))

@@ -10,18 +10,20 @@
 //! "tolerance" is the time for which it may be silent or late before that counts.
 //!
 //! Invariants
-//! - Trouble that all members share makes none unfit. So a disk counts as slow only by an entry
-//!   that a quorum has, and a missing leader only if the silent voters could elect one.
-//! - The tolerance is counted in ticks, so a pause of the member itself uses up only one.
+//! - A fault that all members share makes none of them unfit. So a disk counts as slow only if it
+//!   lacks an entry that a quorum has, and a missing leader counts only if the silent voters could
+//!   elect one.
+//! - The tolerance is counted in Raft ticks, so a pause of this process uses up only one tick.
 
 use crate::ids::LogIndex;
 use crate::member::{Config, Unfit};
 use crate::time::{Duration, Time};
 
-/// The tolerance in tenths of the election timeout. A fast failover ends earlier, also if its first
-/// candidate fails.
+/// The tolerance, in tenths of the election timeout. A fast failover finishes within it, even if
+/// its first candidate fails.
 const TOLERANCE_TENTHS: u32 = 7;
-/// Election timeouts for which applying may stand still. One entry can take long on all members.
+/// The number of election timeouts for which applying may stall. It is generous because one entry
+/// can take long on all members.
 const APPLY_ELECTIONS: usize = 3;
 
 /// A member's contact with the others.
@@ -31,13 +33,13 @@ pub(crate) enum Contact {
     Leads,
     /// It hears its leader.
     Follows,
-    /// It has no leader, and the voters that it does not hear are too few to have one.
+    /// It has no leader, and the voters that it does not hear are too few to elect one.
     Leaderless,
     /// The voters that it does not hear are a quorum.
     Lost,
 }
 
-/// The replica's contact and log positions at a tick.
+/// This member's contact with the others, and its log indexes, at a tick.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplicaStatus {
     pub(crate) contact: Contact,
@@ -73,7 +75,7 @@ pub(crate) struct Fitness {
     lost_ticks: usize,
     /// A committed entry that this member must acknowledge, and the ticks that it has taken.
     acknowledging: IndexWait,
-    /// Why the last such entry was late, if it was.
+    /// Why the last awaited acknowledgement was late, if it was.
     late_reason: Option<Unfit>,
     /// The last applied entry, and the ticks for which the next one has waited.
     applying: IndexWait,
@@ -109,11 +111,11 @@ impl Fitness {
         self.unfit
     }
 
-    /// Returns whether [`unfit`](Self::unfit) has changed.
+    /// Updates the checks, and returns whether [`unfit`](Self::unfit) has changed.
     pub(crate) fn on_tick(&mut self, status: ReplicaStatus) -> bool {
-        let is_cut_off = self.watch_contact(status.contact);
-        self.watch_log(status);
-        let is_stuck = self.watch_applying(status);
+        let is_cut_off = self.check_contact(status.contact);
+        self.check_log(status);
+        let is_stuck = self.check_applying(status);
         let reasons = [
             is_cut_off.then_some(Unfit::CutOff),
             status.is_damaged.then_some(Unfit::Damaged),
@@ -122,15 +124,16 @@ impl Fitness {
             self.late_reason,
         ];
         let before = self.unfit;
-        // Whatever keeps the only voter from serving stops the whole cluster.
+        // A sole voter is never unfit, because no other member could serve in its place.
         self.unfit = if status.is_sole_voter { None } else { reasons.into_iter().flatten().next() };
         self.unfit != before
     }
 
-    /// Returns whether the member is cut off. That ends only with a leader, because the messages
-    /// of failing elections come and go.
-    fn watch_contact(&mut self, contact: Contact) -> bool {
-        // After a pause, the messages of the others arrive between the first and the second tick.
+    /// Returns whether the member is cut off. It stays so until there is a leader, because messages
+    /// arrive only on and off during failing elections.
+    fn check_contact(&mut self, contact: Contact) -> bool {
+        // Wait two ticks: after a pause of this process, the others' messages arrive only between
+        // the first and the second.
         const TICKS: usize = 2;
         self.lost_ticks = match contact {
             Contact::Lost => TICKS.min(self.lost_ticks + 1),
@@ -141,7 +144,7 @@ impl Fitness {
     }
 
     /// Times the acknowledgement of one committed entry after another, and sets `late_reason`.
-    fn watch_log(&mut self, status: ReplicaStatus) {
+    fn check_log(&mut self, status: ReplicaStatus) {
         let committed = status.committed.max(self.leader_commit);
         // The known commit index falls when a leader is forgotten.
         let awaited = self.acknowledging.index.min(committed);
@@ -172,8 +175,9 @@ impl Fitness {
     }
 
     /// Returns whether applying has stood still for too long.
-    fn watch_applying(&mut self, status: ReplicaStatus) -> bool {
-        // An entry is applied only when it is on this disk, too. `watch_log` times that wait.
+    fn check_applying(&mut self, status: ReplicaStatus) -> bool {
+        // An entry is applied only once it is in this member's log on disk. `check_log` times that
+        // wait.
         let has_work = status.applied < status.committed.min(status.persisted);
         let is_stuck = has_work && status.applied == self.applying.index;
         let ticks = if is_stuck { self.apply_ticks_max.min(self.applying.ticks + 1) } else { 0 };

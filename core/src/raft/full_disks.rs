@@ -1,7 +1,7 @@
 //! Members to which a leader sends no entries, because their disks are nearly full.
 //!
-//! To raft, entries for such a member are sent and lost. That includes snapshots, whose transfer is
-//! reported as failed when the member has space again.
+//! The raft crate is not told: to it, the messages for such a member seem sent and lost. That
+//! includes snapshots, whose transfer is reported as failed when the member has space again.
 
 use alloc::vec::Vec;
 
@@ -32,7 +32,9 @@ impl PausedFollowers {
     pub(crate) fn withholds(&self, message: &raftpb::Message) -> bool {
         let takes_space = match message.r#type() {
             Kind::MsgApp => !message.entries.is_empty(),
-            // For a member without data: its disk was replaced, and it cannot report the new one.
+            // A snapshot with `blank_boot` is for a member that has lost its data, and is always
+            // sent: that member's disk was replaced, and it cannot report the free space of the new
+            // one.
             Kind::MsgSnap => message.blank_boot == 0,
             _ => false,
         };

@@ -1,6 +1,11 @@
-//! Members send each other hints in fields that raft's messages leave empty.
+//! Encodes *hints*: extra information that members send each other in fields that Raft's messages
+//! leave empty.
 //!
-//! etcd and earlier releases of Quorate ignore all of it, so it needs no agreement. Between
+//! A follower *suspects* a leader that seems to have failed, and tells the other followers its rank
+//! as a candidate, so that they can hold an early election (`failover.rs`). A member *may stand* if
+//! it is able to be a candidate.
+//!
+//! etcd and earlier releases of Quorate ignore all hints, so they need no negotiation. Between
 //! members that know frames of version 2, `transport/peers/adapter/mod.rs` of the server sends each
 //! hint as a typed field.
 //!
@@ -34,8 +39,8 @@ pub(crate) const UNFIT: i64 = i64::MIN;
 /// The sender has no watchers, so its appends may be batched.
 pub(crate) const UNWATCHED: Bytes = Bytes::from_static(b"u");
 
-/// Names a member in a field for indexes, where 0 means none. All releases refuse a message with a
-/// whole ID there.
+/// Shortens a member's ID so that it fits a field meant for log indexes, where 0 means none. All
+/// releases refuse a message with a full 64-bit ID there.
 pub(crate) const fn short_id(member: MemberId) -> u64 {
     member.get() % NUMBER_MAX + 1
 }

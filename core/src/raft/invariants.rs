@@ -1,4 +1,5 @@
-//! The rules that each batch for the log must keep. A server checks them, too.
+//! The rules that each batch of writes to the Raft log must keep. They are checked in production
+//! too.
 //!
 //! A batch is compared only with what the same process has read or written before. Messages that
 //! contradict the rules are refused in `message/mod.rs`, so only a defect of this member breaks

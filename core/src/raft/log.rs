@@ -1,7 +1,7 @@
-//! The part of the log that stays in memory: everything after the last cut.
+//! The part of the Raft log that stays in memory: everything after the last *cut*, or compaction.
 //!
-//! Entries are added when raft hands them out to be persisted, before they are on disk. From then
-//! on raft reads them from here, and tracks by itself how far they are durable.
+//! Entries are added when the raft crate hands them out to be persisted, before they are on disk.
+//! From then on the crate reads them from here, and tracks by itself how far they are durable.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

@@ -9,10 +9,11 @@
 //!                           log.rs confchange/mod.rs election_timeout.rs
 //! ```
 //!
-//! A put on a leader of three: `Propose` waits until the next drain, where all proposals leave in
-//! one append to each follower and one `Persist`. A follower acknowledges its append once its own
-//! disk has it. When the second of three disks has it, it is committed, and handed out as
-//! `Committed` as soon as this member's own disk has it too.
+//! A put on a leader of three: `Propose` waits until the next *drain*, when the caller takes all
+//! outputs. All proposals then leave in one append to each follower and one `Persist`. A follower
+//! acknowledges the append once its own disk has the entry. When two of the three disks have the
+//! entry, it is committed. It is handed out as `Committed` as soon as this member's own disk has it
+//! too.
 //!
 //! In this folder, "the crate" is the `raft` library. A "read barrier" is Raft's ReadIndex. To
 //! "cut" the log is to compact it, and to "stand" is to campaign.

@@ -1,4 +1,5 @@
-//! Opens a member: the raft crate's settings, and a log that matches the store.
+//! Prepares Raft when a member starts: builds the raft crate's settings, and aligns the log with
+//! the store.
 
 use alloc::format;
 
@@ -11,7 +12,7 @@ use crate::member::Config;
 use crate::storage::{Entry, EntryKind, LogContents, SnapshotMetadata};
 use crate::tight_limits::TightLimit;
 
-/// Bytes of committed entries taken out at once.
+/// The most bytes of committed entries in one `Ready`.
 const COMMITTED_BYTES_MAX: u64 = 1 << 20;
 
 /// Returns the crate's settings.
@@ -37,16 +38,17 @@ pub(crate) fn crate_config(config: &Config, applied: LogIndex) -> RaftConfig {
 
 /// Returns the last membership change that the log itself proves to be committed, or 0.
 ///
-/// That is the second-to-last one, or the last would not have been proposed. A member that did not
-/// know this could stand for election in a membership two changes old, whose quorums need not
-/// overlap with the current ones.
+/// That is the second-to-last change, because a change is proposed only after the previous one is
+/// committed. A member that did not know this could stand for election in a membership two changes
+/// old, whose quorums need not overlap with the current ones.
 ///
-/// The entries that add the founders count all together or not at all. A part of them is a
-/// membership that never existed, in which a minority of the founders would be a quorum.
+/// The entries of term 1 that add the *founders*, the cluster's initial members, count either all
+/// or not at all. A prefix of them is a membership that never existed, in which a minority of the
+/// founders would be a quorum.
 fn last_committed_change(entries: &[Entry]) -> LogIndex {
     let adds_founder = |entry: &&Entry| entry.term <= Term(1);
     if entries.last().is_none_or(|last| adds_founder(&last)) {
-        // A power failure may have cut off further founders.
+        // A power failure may have truncated the log before all founders were written.
         return LogIndex(0);
     }
     let mut changes = entries.iter().rev().filter(|entry| entry.kind != EntryKind::Normal);
@@ -54,7 +56,8 @@ fn last_committed_change(entries: &[Entry]) -> LogIndex {
     last_founder.or_else(|| changes.next()).map_or(LogIndex(0), |entry| entry.index)
 }
 
-/// Aligns the log with the store. The crate asserts the conditions that are checked here.
+/// Aligns the log with the store. Inconsistencies on which the raft crate would panic are returned
+/// as faults.
 pub(crate) fn load_log(
     stored: &SnapshotMetadata,
     mut log: LogContents,

@@ -1,10 +1,10 @@
-//! Positions in one member's log, and the order they must always keep.
+//! The indexes that mark a member's progress through its log, and the order they must always keep.
 
 use crate::error::StorageFault;
 use crate::ids::LogIndex;
 use crate::invariants::require;
 
-/// Positions in the log; each is the last entry that its description applies to.
+/// Log indexes. Each field is the last entry that its description applies to.
 ///
 /// ```text
 /// purged <= snapshot <= stored <= applied <= committed <= accepted
@@ -14,11 +14,11 @@ use crate::invariants::require;
 pub(crate) struct Pointers {
     /// Removed from memory.
     pub(crate) purged: LogIndex,
-    /// The point the log on disk may start from.
+    /// Covered by the snapshot, after which the log on disk may start.
     pub(crate) snapshot: LogIndex,
     /// Durable in the store.
     pub(crate) stored: LogIndex,
-    /// Applied in memory by `State`.
+    /// Applied in memory by `State`, the state machine that executes entries.
     pub(crate) applied: LogIndex,
     /// Committed, as far as this member knows.
     pub(crate) committed: LogIndex,
@@ -29,7 +29,7 @@ pub(crate) struct Pointers {
 }
 
 impl Pointers {
-    /// Checks the order of the positions; a member that violates it cannot go on.
+    /// Checks the order of the indexes. A member that violates it must stop.
     pub(crate) fn check_order(&self) -> Result<(), StorageFault> {
         let main =
             [self.purged, self.snapshot, self.stored, self.applied, self.committed, self.accepted];

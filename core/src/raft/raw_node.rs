@@ -1,8 +1,9 @@
 //! The raft crate's node, with a `Debug` that shows its state.
 //!
-//! `quorate-sim orders` takes two drained replicas with the same text for equal. So the text has
-//! all that decides later outputs, and nothing in hash order. The crate hides only its records of
-//! unpersisted batches, which the shell has as well.
+//! The simulator's `quorate-sim orders` treats two members' consensus states as equal if they print
+//! the same text once all their outputs are taken. So the text includes everything that affects
+//! later outputs, and nothing in hash order. The crate hides only its records of unpersisted
+//! batches, which the simulator tracks itself.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -31,7 +32,8 @@ impl DerefMut for Raw {
     }
 }
 
-/// A leader's view of one follower, without the spent slots of the crate's ring buffer.
+/// A leader's progress record for one follower, printed without the spent slots of the crate's ring
+/// buffer.
 struct Follower<'a>(&'a Progress);
 
 impl fmt::Debug for Follower<'_> {

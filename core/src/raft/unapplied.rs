@@ -1,8 +1,9 @@
-//! Limits the committed entries that are handed out: those that are not yet applied, and those that
-//! the store has not yet synced.
+//! Back-pressure on committed entries. An entry is *handed out* when consensus passes it to the
+//! state machine that applies it. This module limits the handed-out entries that are not yet
+//! applied, and those that the store has not yet synced.
 //!
-//! The rows of an applied entry stay in memory until the store has them. A store can be slower than
-//! the log, and so it must be able to slow down the entries.
+//! The rows of an applied entry stay in memory until the store has them. The store can be slower
+//! than the log, so it must be able to slow down applying.
 
 use alloc::collections::VecDeque;
 
@@ -18,7 +19,7 @@ use crate::time::Time;
 #[derive(Debug)]
 pub(crate) struct ApplyBacklog {
     unapplied: BatchQueue,
-    /// These include the unapplied ones.
+    /// The batches that are not yet durable in the store, including the unapplied ones.
     unstored: BatchQueue,
     entries_max: usize,
 }
@@ -27,8 +28,8 @@ impl ApplyBacklog {
     pub(crate) fn new(config: &Config) -> Self {
         let bound = |limit, usual: u64| config.tight_limits.bound(limit, usual as usize);
         let apply_bytes_max = bound(TightLimit::ApplyBytes, limits::APPLY_BYTES_MAX) as u64;
-        // The state asks for a sync after each eighth of `log_bytes_max`. So when this limit is
-        // reached, a sync is under way that makes room.
+        // The state machine requests a sync of the store after each eighth of `log_bytes_max`. So
+        // when this limit is reached, a sync that makes room is already under way.
         let store_bytes_max = config.log_bytes_max.max(config.store_lag_bytes_max);
         Self {
             unapplied: BatchQueue::new(apply_bytes_max),
@@ -56,7 +57,8 @@ impl ApplyBacklog {
         self.unstored.remove_until(index);
     }
 
-    /// Returns how many more entries may be handed out; those after `applied` to `emitted` are.
+    /// Returns how many more entries may be handed out. `emitted` is the last one handed out so
+    /// far.
     pub(crate) fn room(&self, applied: LogIndex, emitted: LogIndex) -> usize {
         if self.unapplied.is_full() || self.unstored.is_full() {
             return 0;
@@ -65,7 +67,8 @@ impl ApplyBacklog {
         self.entries_max.saturating_sub(gap as usize)
     }
 
-    /// The entries after `applied` up to `emitted` are handed out.
+    /// Panics unless the queues match the handed-out entries: those after `applied`, up to
+    /// `emitted`.
     pub(crate) fn check_invariants(&self, now: Time, applied: LogIndex, emitted: LogIndex) {
         let oldest = self.unapplied.parts.front();
         let newest = self.unapplied.parts.back();
@@ -80,10 +83,11 @@ impl ApplyBacklog {
     }
 }
 
-/// Batches of entries that are handed out, with a limit on their bytes. The newest may cross it.
+/// Batches of handed-out entries, with a limit on their bytes. The newest batch may exceed the
+/// limit.
 #[derive(Debug)]
 struct BatchQueue {
-    /// The last index and the bytes of each.
+    /// The last index and the size in bytes of each batch.
     parts: VecDeque<(LogIndex, u64)>,
     bytes: u64,
     bytes_max: u64,

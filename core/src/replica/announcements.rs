@@ -1,4 +1,5 @@
-//! Tells the state what has changed in consensus: the role, the followers, and the log.
+//! Tells `State`, the state machine that applies entries, what has changed in consensus: the role,
+//! the followers, the commit index and the end of the log.
 
 use super::Replica;
 use crate::evidence::LogPosition;
@@ -53,7 +54,7 @@ impl Replica {
         }
     }
 
-    /// Tells the state where the log ends, as long as no leader adds to it.
+    /// Tells `State` where the log ends. It does so only while there is no leader.
     fn announce_log_end(&mut self, role: Role) {
         if role.leader.is_some() {
             self.announced_end = None;

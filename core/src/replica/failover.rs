@@ -1,4 +1,5 @@
-//! Early elections. The rules are in [`failover`](crate::raft::failover).
+//! Holds an election before the election timeout when the leader seems to have failed. The rules
+//! are in [`failover`](crate::raft::failover).
 
 use core::cmp::Reverse;
 

@@ -1,5 +1,5 @@
-//! Tells the shell whether this member can serve. The rules are in
-//! [`fitness`](crate::raft::fitness).
+//! Tells the *shell*, the code that does the member's I/O, whether this member is *unfit*: unable
+//! to serve clients while other members may. The rules are in [`fitness`](crate::raft::fitness).
 
 use alloc::vec::Vec;
 

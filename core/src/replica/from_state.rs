@@ -1,4 +1,5 @@
-//! Messages of the state: proposals, read barriers, and how far it has applied and stored.
+//! Handles the messages from `State`, the state machine that applies entries: proposals, read
+//! barriers (ReadIndex requests), and how far it has applied and stored.
 
 use alloc::format;
 

@@ -1,6 +1,6 @@
-//! Writes and reads the [hints](crate::raft::hints) in raft's messages, and acts on them as
-//! leader: by [batches of appends](crate::raft::append_batches), and by
-//! [priorities](crate::raft::priorities).
+//! Writes and reads [hints](crate::raft::hints), the extra information that members put in unused
+//! fields of Raft's messages. A leader uses them to [batch appends](crate::raft::append_batches),
+//! and to move leadership by [priority](crate::raft::priorities).
 
 use alloc::vec::Vec;
 

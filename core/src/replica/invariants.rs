@@ -1,4 +1,5 @@
-//! The invariants of the replica: those that hold after a drain, and those that hold after a tick.
+//! The invariants of `Replica`, the state machine for consensus. Some hold after a *drain*, when
+//! all its outputs have been taken, and others after a Raft tick.
 
 use super::leadership::{ELECTIONS_MAX, LeaderOutage};
 use super::{REMOVAL_GRACE_ELECTIONS, Replica};

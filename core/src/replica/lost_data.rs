@@ -1,4 +1,5 @@
-//! Lost data, this member's and others'. The rules are in [`lost_data`](crate::raft::lost_data).
+//! Handles members that have lost their data, whether this member or a peer. The rules are in
+//! [`lost_data`](crate::raft::lost_data).
 
 use quorate_proto::raftpb::{self, MessageType};
 

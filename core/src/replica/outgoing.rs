@@ -1,4 +1,4 @@
-//! Raft's messages on their way to the shell.
+//! Passes Raft's outgoing messages to the *shell*, the code that does the member's I/O.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -1,7 +1,8 @@
-//! Keeps this member from electing a log that lacks an entry which a peer has shown.
+//! Keeps this member from voting for a log that lacks a committed entry which a peer has reported.
 //!
-//! Raft needs no such rule, because most voters have each committed entry. But a voter that was
-//! rolled back has forgotten its share. The [table](crate::evidence) says which entry is required.
+//! Raft needs no such rule, because a majority of voters has each committed entry. But a voter that
+//! was rolled back to an old copy of its data has forgotten entries that it acknowledged. The
+//! [comparison with the peers' data](crate::evidence) says which entry is required.
 
 use quorate_proto::raftpb::{Message, MessageType};
 

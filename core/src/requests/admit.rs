@@ -22,8 +22,8 @@ pub(crate) struct Conditions {
     pub(crate) quota: u64,
     /// Committed entries not yet applied.
     pub(crate) apply_gap: u64,
-    /// Bytes of the store that hold data. Free space in its files is reclaimed by itself, and is no
-    /// reason to refuse anything.
+    /// Bytes of the store that hold data. Unused space in its files is reclaimed automatically, so
+    /// it does not count against the quota.
     pub(crate) db_size: u64,
     /// The memory that this member has left.
     pub(crate) memory: Memory,
@@ -31,7 +31,7 @@ pub(crate) struct Conditions {
     pub(crate) is_busy: bool,
 }
 
-/// Checks the request's own shape, before anything else.
+/// Checks that the request is well-formed, which needs no state.
 pub(crate) fn check_shape(request: &Request, config: &Config) -> Result<(), Refusal> {
     match request {
         Request::Put(put) => txn::check_put(put),
@@ -42,7 +42,8 @@ pub(crate) fn check_shape(request: &Request, config: &Config) -> Result<(), Refu
     }
 }
 
-/// Checks the name of a new user or role. Other rows have short keys that no client chooses.
+/// Limits the length of a new user's or role's name, which becomes the key of a row in the store.
+/// Other rows have short keys that no client chooses.
 fn check_name(request: &InternalRaftRequest) -> Result<(), Refusal> {
     let user = request.auth_user_add.as_ref().map(|add| &add.name);
     let role = request.auth_role_add.as_ref().map(|add| &add.name);
@@ -53,25 +54,25 @@ fn check_name(request: &InternalRaftRequest) -> Result<(), Refusal> {
 }
 
 /// Refuses requests while applying lags behind.
-pub(crate) fn check_backlog(on: &Conditions) -> Result<(), Refusal> {
-    if on.apply_gap > APPLY_GAP_MAX {
+pub(crate) fn check_backlog(conditions: &Conditions) -> Result<(), Refusal> {
+    if conditions.apply_gap > APPLY_GAP_MAX {
         return Err(Refusal::RequestTooManyRequests);
     }
     Ok(())
 }
 
-/// Refuses a request if memory is short. Then requests that need space are admitted one at a time;
-/// deletions and queries always are. None is refused for good, because much memory is freed only by
-/// work.
-pub(crate) fn check_memory(request: &Request, on: &Conditions) -> Result<(), Refusal> {
-    if on.memory > Memory::Enough && on.is_busy && space_needed(request) > 0 {
+/// Applies back-pressure while memory is short: requests that add data are then admitted one at a
+/// time, and deletions and queries always. No request is refused outright, because much memory is
+/// freed only as further work is done.
+pub(crate) fn check_memory(request: &Request, conditions: &Conditions) -> Result<(), Refusal> {
+    if conditions.memory > Memory::Enough && conditions.is_busy && space_needed(request) > 0 {
         return Err(Refusal::RequestTooManyRequests);
     }
     Ok(())
 }
 
-/// Whether a write that reads this many keys can be answered: a large answer needs memory after the
-/// write is applied.
+/// Refuses a write that reads so many keys that its response, which is built after the write is
+/// applied, would not fit in memory.
 pub(crate) fn check_reads(keys: u64, config: &Config, memory: Memory) -> Result<(), Refusal> {
     if keys > (config.answer_bytes_max / size_of::<KeyValue>()) as u64 {
         return Err(Refusal::TooManyReads);
@@ -82,7 +83,7 @@ pub(crate) fn check_reads(keys: u64, config: &Config, memory: Memory) -> Result<
     Ok(())
 }
 
-/// Whether there is space for the request: no alarm is raised, and enough disks have space.
+/// Refuses a request that adds data if the NOSPACE alarm is raised, or too few disks have space.
 pub(crate) fn check_space(
     request: &Request,
     alarms: &Alarms,
@@ -95,10 +96,10 @@ pub(crate) fn check_space(
 }
 
 /// Whether the request would exceed the quota, so that the alarm must be raised.
-pub(crate) fn exceeds_quota(request: &Request, on: &Conditions) -> bool {
+pub(crate) fn exceeds_quota(request: &Request, conditions: &Conditions) -> bool {
     let cost = space_needed(request);
-    let quota = on.quota;
-    cost > 0 && quota > 0 && on.db_size + cost >= quota
+    let quota = conditions.quota;
+    cost > 0 && quota > 0 && conditions.db_size + cost >= quota
 }
 
 /// Bytes the request will need, as etcd estimates them.
@@ -130,7 +131,7 @@ pub(crate) fn encode(
     Ok(Bytes::from(data))
 }
 
-/// Returns the envelope of a request that goes through the log; `None` for others.
+/// Wraps a request that goes through the log in etcd's `InternalRaftRequest`; `None` for others.
 pub(crate) fn envelope(request: Request) -> Option<InternalRaftRequest> {
     let mut envelope = InternalRaftRequest::default();
     match request {
@@ -165,9 +166,12 @@ mod tests {
         let delete = Request::DeleteRange(pb::DeleteRangeRequest::default());
         let renewal = Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest::default());
         assert_eq!(check_memory(&put, &short()), Ok(()), "one after the other");
-        for on in [busy, out] {
-            assert_eq!(check_memory(&put, &on), Err(Refusal::RequestTooManyRequests));
-            assert_eq!([&delete, &renewal].map(|it| check_memory(it, &on)), [Ok(()), Ok(())]);
+        for conditions in [busy, out] {
+            assert_eq!(check_memory(&put, &conditions), Err(Refusal::RequestTooManyRequests));
+            assert_eq!(
+                [&delete, &renewal].map(|it| check_memory(it, &conditions)),
+                [Ok(()), Ok(())]
+            );
         }
     }
 

@@ -8,9 +8,12 @@
 //!                          ^--- 500 ms without an answer: asked again, fresh context ---'
 //! ```
 //!
+//! A *barrier* is Raft's ReadIndex request, which is *reached* when the leader has answered it. A
+//! *token* identifies a client's call.
+//!
 //! - [`admit`]: the checks on a request before anything is proposed for it.
 //! - [`pending`]: proposals of this member, by id, until they are applied or time out.
-//! - [`read_queue`]: linearizable reads. All that wait share the next barrier.
+//! - [`read_queue`]: linearizable reads. All waiting reads share the next barrier.
 //! - [`leader_queries`]: queries only the leader can answer, forwarded to it for a client.
 //!
 //! Invariants: every admitted token gets exactly one answer or refusal; ids rise; no collection

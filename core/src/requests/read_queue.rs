@@ -4,9 +4,10 @@
 //!   enter --> waiting --poll_barrier--> batch --handle_reached--> has an index --> poll_current
 //! ```
 //!
-//! A barrier is Raft's ReadIndex: the leader answers it with its commit index. A read may be served
-//! once that index is applied here. It never joins a barrier that was asked for before it arrived,
-//! because that index could lack a write that finished in between.
+//! A *barrier* is Raft's ReadIndex request. It is *reached* when the leader has answered it with
+//! its commit index, and a read is *current*, and may be served, once that index is applied here. A
+//! read never joins a barrier that was requested before the read arrived, because that index could
+//! lack a write that finished in between.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -19,7 +20,7 @@ use crate::time::{Duration, Time, Wake};
 
 /// Time before an unanswered barrier is asked for again, under a new context.
 const RETRY: Duration = Duration::from_millis(500);
-/// Barriers in flight at once; later reads share the next one.
+/// The most unanswered barriers at once. Later reads wait, and share the next barrier.
 const BARRIERS_MAX: usize = 2;
 
 /// Reads that share one barrier.
@@ -27,7 +28,8 @@ const BARRIERS_MAX: usize = 2;
 struct ReadBatch<T> {
     context: BarrierId,
     asked_at: Time,
-    /// Its earlier barriers with their times. On a slow link, only their answers come in time.
+    /// The batch's earlier barriers, and when each was requested. On a link slower than `RETRY`,
+    /// every answer is for one of these.
     earlier: Vec<(BarrierId, Time)>,
     deadline: Time,
     /// The read index, once a barrier is answered.
@@ -36,7 +38,7 @@ struct ReadBatch<T> {
 }
 
 impl<T> ReadBatch<T> {
-    /// When it has asked for that barrier. All of its reads had begun by then.
+    /// Returns when this batch requested the barrier `context`. All its reads had begun by then.
     fn time_of(&self, context: BarrierId) -> Option<Time> {
         let mut all =
             [(self.context, self.asked_at)].into_iter().chain(self.earlier.iter().copied());
@@ -102,7 +104,8 @@ impl<T> ReadQueue<T> {
     /// unanswered.
     pub(crate) fn poll_barrier(&mut self, now: Time) -> Option<BarrierId> {
         let contexts = &mut self.contexts;
-        let late = |p: &&mut ReadBatch<T>| p.index.is_none() && now.since(p.asked_at) >= RETRY;
+        let late =
+            |batch: &&mut ReadBatch<T>| batch.index.is_none() && now.since(batch.asked_at) >= RETRY;
         if let Some(batch) = self.batches.iter_mut().find(late) {
             batch.earlier.push((batch.context, batch.asked_at));
             *contexts += 1;
@@ -111,7 +114,7 @@ impl<T> ReadQueue<T> {
             self.retries += 1;
             return Some(batch.context);
         }
-        let under_way = self.batches.iter().filter(|p| p.index.is_none()).count();
+        let under_way = self.batches.iter().filter(|batch| batch.index.is_none()).count();
         if self.waiting.is_empty() || under_way >= BARRIERS_MAX {
             return None;
         }
@@ -145,7 +148,7 @@ impl<T> ReadQueue<T> {
         self.take(|batch| batch.index.is_some_and(|index| index <= applied))
     }
 
-    /// Takes out reads that timed out: a batch, or reads that found no leader to ask for a barrier.
+    /// Takes out reads that timed out: a batch, or the reads that still have no barrier.
     pub(crate) fn poll_late(&mut self, now: Time) -> Option<Vec<T>> {
         let late = self.take(|batch| batch.deadline <= now);
         late.or_else(|| {
@@ -196,7 +199,8 @@ impl<T> ReadQueue<T> {
         self.size
     }
 
-    /// `applied` is `None` if no read may be served. `visit` gets each waiting read.
+    /// Panics if the queue is inconsistent. `applied` is `None` if no read may be served. `visit`
+    /// is called for each waiting read.
     pub(crate) fn check_invariants(
         &self,
         timer: Timer,

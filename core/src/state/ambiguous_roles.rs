@@ -1,4 +1,7 @@
-//! Finds roles whose permissions other members may hold in another order.
+//! Reports *ambiguous* roles: those whose permissions other members may hold in another order.
+//!
+//! That depends on the auth store and on the *apply rules*, the version of the logic that applies
+//! entries. Both are read from `Facts`, the part of the member's state that is not about keys.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -6,7 +9,7 @@ use alloc::vec::Vec;
 
 use crate::member::{ApplyRules, Facts, Note};
 
-/// Notes each such role once.
+/// Remembers the ambiguous roles, so that each is reported only once.
 #[derive(Debug, Default)]
 pub(super) struct AmbiguousRoles {
     /// The auth revision and the rules at the last check.
@@ -19,8 +22,8 @@ impl AmbiguousRoles {
     pub(super) fn check(&mut self, facts: &Facts) -> Vec<Note> {
         let auth_store = &facts.auth.auth_store;
         let rules = facts.apply_rules;
-        let now = (auth_store.revision(), rules);
-        if core::mem::replace(&mut self.checked, now) == now {
+        let inputs = (auth_store.revision(), rules);
+        if core::mem::replace(&mut self.checked, inputs) == inputs {
             return Vec::new();
         }
         let roles = auth_store.ambiguous_roles(rules).map(String::from).collect();

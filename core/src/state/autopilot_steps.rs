@@ -1,5 +1,8 @@
-//! Proposes the steps of the [autopilot](crate::autopilot), which has decided them on a view that
-//! may be outdated. It repeats a step that is dropped, if that is still due.
+//! Proposes the steps of the [autopilot](crate::autopilot), the state machine that manages the
+//! members of a cluster with `--join`.
+//!
+//! The autopilot decides each step from a copy of the state that may be outdated, so a step can be
+//! dropped here. The autopilot repeats a dropped step if it is still needed.
 
 use prost::Message as _;
 

@@ -1,4 +1,7 @@
-//! Shows applied entries to the [backup](crate::backup), which is a state machine of its own.
+//! Passes the changes of applied entries to the [backup](crate::backup), which is a separate state
+//! machine, and tells it whether this member is the one that uploads them.
+//!
+//! A *timeline* is the backup of one history of the cluster, and its *origin* says how it began.
 
 use alloc::vec::Vec;
 
@@ -16,7 +19,8 @@ pub(crate) struct BackupFeed {
 }
 
 impl BackupFeed {
-    /// Adds the entry that has led from `before` to `state`.
+    /// Adds the change of the entry that has just been applied. `before` is the position before
+    /// that entry.
     pub(super) fn push(
         &mut self,
         before: Position,
@@ -42,7 +46,7 @@ impl BackupFeed {
 }
 
 impl State {
-    /// Emits the changes since the last drain, and a new leadership.
+    /// Emits the changes collected since the last call, and any change of leadership.
     pub(super) fn feed_backup(&mut self) {
         let leads = self.backup_feed.as_ref().and_then(|_| self.leadership());
         if let Some(feed) = &mut self.backup_feed

@@ -1,4 +1,5 @@
-//! Notes the keys that entries delete. A request names only a range or a lease.
+//! Reports which keys an entry has deleted, since the request itself names only a range or a lease.
+//! The report is a `Note`: an event that the server can log.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -17,7 +18,8 @@ use crate::storage::Entry;
 impl State {
     #[inline(never)]
     pub(super) fn note_deletions(&mut self, entry: &Entry, outcome: &Outcome) {
-        // A new member applies entries from long before it existed.
+        // Skip deletions until this member has published itself: a new member first applies entries
+        // from long before it existed.
         let Some(changes) = outcome.key_changes.as_ref().filter(|_| self.facts.is_published) else {
             return;
         };
@@ -27,7 +29,8 @@ impl State {
             return;
         }
         let (user, lease) = match outcome.result {
-            // The entry of an expiry names root, and only its proposer can tell it from a call.
+            // Report no user for a revoke. The entry for an expired lease names root, and only its
+            // proposer can tell it from a client's call.
             Some(Ok(Response::LeaseRevoke(_))) => (String::new(), revoked_lease(entry)),
             _ => (outcome.user.clone(), None),
         };

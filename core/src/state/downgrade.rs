@@ -1,7 +1,8 @@
 //! `Maintenance.Downgrade`: lowering the cluster's version by one minor, and canceling that.
 //!
-//! Each action first waits until this member is current, as a read does.
-//! [`upkeep::version`](crate::upkeep) decides the effect of a downgrade.
+//! Each action first waits, like a linearizable read, until this member is *current*: it has
+//! applied all that was committed before the request. [`upkeep::version`](crate::upkeep) decides
+//! the effect of a downgrade.
 //!
 //! See etcd v3.7.1 `server/etcdserver/v3_server.go` (Downgrade),
 //! `server/etcdserver/version/version.go`

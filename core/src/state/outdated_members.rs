@@ -1,11 +1,14 @@
 //! Members whose release does not know the rules by which the cluster applies entries.
 //!
-//! A cluster changes to newer rules only when all members know them. An older release can still
-//! appear later, when a member is added or its program is replaced. It refuses a store or a
-//! snapshot with the newer rules. With an older store it would go on by the old rules, so its
-//! leader sends it no more entries: it keeps voting, and answers no linearizable read. Once the
-//! newer release runs there, it goes on; if it has skipped the change of rules, its digest differs,
-//! and it is repaired.
+//! The *rules* are the version of the logic that applies entries. A cluster changes to newer rules
+//! only when all members know them. An older release can still appear later, when a member is added
+//! or its program is replaced.
+//!
+//! Such a member refuses a store or a snapshot with the newer rules. With an older store it would
+//! continue under the old rules, so the leader sends it no more entries: it keeps voting, and
+//! answers no linearizable read. Replication resumes once the member runs the newer release. If it
+//! has skipped the change of rules, its digest (the hash of its writes) differs from the others',
+//! and it is repaired from a snapshot.
 
 use alloc::collections::BTreeSet;
 

@@ -6,7 +6,8 @@ use crate::machine::Machine as _;
 use crate::time::{Time, Wake};
 
 impl State {
-    /// Advances the clock, never backwards.
+    /// Advances the clock, never backwards. Restarts all leases if a timer is so late that the
+    /// process must have been paused.
     pub(super) fn advance_clock(&mut self, now: Time) {
         let timeout = self.config.election_timeout;
         if self.replicated.leases.is_primary()

@@ -7,11 +7,13 @@
 //!            '───────────────────────────────────────────────────────────────────────'
 //! ```
 //!
-//! A *barrier* is Raft's ReadIndex, which the fast path saves for each read.
+//! A *barrier* is Raft's ReadIndex request, which is *reached* when it is answered. The fast path
+//! lets linearizable reads skip it.
 //!
-//! Membership alone is not enough. This member may have voted for the last other one, which then
-//! acknowledged writes and was removed; those writes may still be missing here. This member alone
-//! answers the barrier, and from then on no other can be elected without its vote.
+//! Membership alone is not enough. This member may have voted for the last other member, which then
+//! acknowledged writes and was removed; those writes may still be missing here. So one barrier is
+//! needed first. This member answers it alone, and from then on no other member can be elected
+//! without its vote.
 
 use super::State;
 use crate::ids::{BarrierId, LogIndex};
@@ -49,12 +51,12 @@ impl State {
         self.single_member = SingleMember { before: self.read_queue.newest(), reached: None };
     }
 
-    /// Whether this member is the whole cluster, so that its newest view is current: every write is
+    /// Whether this member is the whole cluster, so that reads need no barrier: every write is
     /// applied here before any client can see it.
     pub(super) fn is_single_member(&self) -> bool {
         let applied = self.replicated.progress.metadata.index;
         let is_sure = self.single_member.reached.is_some_and(|index| index <= applied);
-        // A learner answers reads with what it has applied, which may not be applied here yet.
+        // Learners count too: a learner serves reads from entries that may not be applied here yet.
         let count = self.replicated.members.ids().take(2).count();
         self.role.is_leader && !self.integrity.is_fenced() && count == 1 && is_sure
     }

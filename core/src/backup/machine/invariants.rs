@@ -1,5 +1,5 @@
-//! The invariants of the backup's state machine. Whatever it owes is done, under way, or has a
-//! timer.
+//! The invariants of the backup's state machine. All pending work is either in progress or has a
+//! timer that will start it.
 
 use super::{Backup, CUT_AFTER, KEPT_MS, KEPT_SEGMENTS, POINTS_MAX, ShutdownPhase};
 use crate::backup::change::Change;

@@ -1,5 +1,6 @@
-//! Checks the plan of a survey. Whatever the bucket holds, each task must be allowed, and no task
-//! that is due may be left out.
+//! Checks the tasks that a *survey*, the leader's periodic listing of the backup's bucket, has
+//! planned. Whatever the bucket holds, each task must be allowed, and no task that is due may be
+//! left out.
 
 use alloc::vec::Vec;
 

@@ -1,8 +1,13 @@
-//! Lists a leader's timeline, and plans the [tasks](super::tasks) that it needs.
+//! A *survey* lists the leader's timeline in the backup bucket, and plans the [tasks](super::tasks)
+//! that merge, expire and *scrub* (read and verify) its objects.
 //!
-//! Invariant: the memory is bounded. Of a timeline with too many objects, such as one that an
-//! earlier release has not merged, a survey sees the oldest and the newest. Later ones see more as
-//! those are merged or expire.
+//! A *timeline* holds the objects of one cluster history: *bases*, which are full copies of the
+//! store, and *segments* of changes. A *span* is a base and the segments that follow it without a
+//! gap.
+//!
+//! Invariant: memory use is bounded. If a timeline has too many objects, for example because an
+//! earlier release has not merged them, a survey sees only the oldest and the newest. Later surveys
+//! see more as those objects are merged or expire.
 
 mod invariants;
 
@@ -19,12 +24,15 @@ use super::tasks::{ScrubSet, Task};
 use super::{losses, merge, retention};
 use crate::time::Duration;
 
-/// The objects of one kind that are kept at each end of a list that is three times as long.
+/// If a listing has over three times this many segments or parts, only this many are kept at each
+/// end.
 pub(super) const WINDOW: usize = 8_192;
-/// The longest time between surveys, between two readings of an object, and between bases.
+/// The longest time between surveys. `DAY` is the longest between two scrubs of an object that the
+/// newest state needs, and between two bases.
 const SURVEY_INTERVAL_MAX: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(86_400);
-/// The size, in full segments, that one survey scrubs of each set, or more if needed.
+/// How much one survey scrubs of each set, in full segments. It scrubs more of the current set if
+/// that is needed to finish a round in time.
 const CHECKED_SEGMENTS: u64 = 8;
 /// Most objects of each set that one survey scrubs.
 const CHECKED_MAX: usize = 2_048;
@@ -56,7 +64,8 @@ pub(super) struct Survey {
     pub(super) bucket_ms: u64,
     pub(super) may_expire: bool,
     pub(super) merged_until: u64,
-    /// For each [`ScrubSet`] that is due: the last object that was read, if any.
+    /// For each [`ScrubSet`]: `None` if no scrub is due, else the last object that was read, if
+    /// any.
     pub(super) scrubbed_until: [Option<Option<Name>>; 2],
 }
 
@@ -79,7 +88,7 @@ pub(super) struct SurveyReport {
 
 /// The place of a leader's uploads in the bucket.
 pub(super) enum Uploads {
-    /// It had made none before the survey.
+    /// The leader had uploaded nothing before the survey.
     None,
     In(OwnSpan),
     /// No base leads to them.
@@ -195,7 +204,7 @@ impl Survey {
         let gone_until = expired.as_ref().map_or(0, Expired::until);
         let mut sound = catalog.objects.clone();
         sound.retain(|object| !catalog.faults.iter().any(|fault| fault.is_about(&object.name)));
-        // Parts go first, since their merged segment may expire.
+        // Delete the parts of merged segments first, since the merged segment itself may expire.
         let mut tasks: Vec<_> =
             merge::replaced(&sound).into_iter().map(Task::DeleteParts).collect();
         tasks.extend(abandoned.into_iter().chain(expired).map(Task::Expire));
@@ -206,7 +215,8 @@ impl Survey {
         let terms: Vec<u64> = terms.into_iter().map(|(_, index)| index).collect();
         let runs =
             |span| merge::runs(span, self.merged_until.max(gone_until), &terms, segment_bytes);
-        // Merged segments of a history that a recovery has left would look like the newest objects.
+        // Do not merge spans that a recovery has abandoned: their merged segments would look like
+        // the newest objects.
         let is_earlier = |span: &&Span| own.is_some_and(|own| span.last() < own.first());
         let spans = catalog.spans.iter().filter(is_earlier).chain(own);
         tasks.extend(spans.flat_map(runs).map(Task::Merge));
@@ -220,7 +230,7 @@ impl Survey {
         tasks
     }
 
-    /// The next objects to read of each scrub set, after entry `from`.
+    /// Plans the next scrub of each set, among the objects after entry `from`.
     fn checks(&self, catalog: &Catalog, own: Option<&Span>, from: u64) -> Vec<Task> {
         let newest = own.or(catalog.spans.last()).and_then(|span| span.bases.last());
         let Some(newest) = newest.map(|base| base.parts[0].name) else { return Vec::new() };
@@ -236,7 +246,7 @@ impl Survey {
         current.into_iter().chain(self.check(ScrubSet::Older, older, least)).collect()
     }
 
-    /// Continues the reading of a scrub set that is due, by about so many bytes.
+    /// Plans to scrub about `bytes` more bytes of a set, if its scrub is due.
     fn check(&self, set: ScrubSet, objects: &[&Object], mut bytes: u64) -> Option<Task> {
         let until = self.scrubbed_until[set as usize]?;
         let left = &objects[objects.partition_point(|object| Some(object.name) <= until)..];

@@ -1,12 +1,16 @@
-//! Decides when a store is defragmented although nobody asked for it.
+//! Schedules automatic defragmentations of the store.
+//!
+//! A *run* is one defragmentation. A run begins when enough space is unused and the data has
+//! stopped shrinking, or when the store has records in an older format to convert.
 
 use super::rewrites::KEPT_PERCENT;
 use crate::time::{Duration, Time};
 
-/// Minimum unused space, in percent of the size in use. A run frees at least the difference from
-/// what it may leave.
+/// The unused space at which a run is worthwhile, in percent of the size in use. A run may leave
+/// `KEPT_PERCENT`, so it frees at least the difference.
 const WASTE_PERCENT: u64 = KEPT_PERCENT + NEW_PERCENT;
-/// Removals since the last run that are worth another, likewise.
+/// The size of the rows removed since the last run that justifies another run, in percent of the
+/// size in use.
 const NEW_PERCENT: u64 = 2;
 /// Minimum unused space in bytes.
 const WASTE_BYTES_MIN: u64 = 1 << 20;
@@ -40,10 +44,10 @@ pub enum Scope {
     Full,
 }
 
-/// The times of a store's defragmentations. One runs at a time.
+/// Decides when the next defragmentation begins. Only one runs at a time.
 #[derive(Debug, Default)]
 pub struct DefragmentationSchedule {
-    /// The size of all removed rows at the start of the present run.
+    /// While a run is in progress, the value of `StoreSize::removed` that it accounts for.
     under_way: Option<u64>,
     /// The earliest time of the next run.
     rests_until: Option<Time>,
@@ -55,38 +59,41 @@ pub struct DefragmentationSchedule {
     failures: u32,
     /// Whether the present run began because the store is outdated.
     is_converting: bool,
-    /// Number of such runs. If the store is still outdated after one, it lacked the space.
+    /// Number of finished conversion runs. If the store is still outdated after one, that run
+    /// lacked the space.
     conversions: u32,
-    /// The earliest time of the next one. Runs that free space do not wait for it.
+    /// The earliest time of the next conversion run. Runs that free space do not wait for it.
     converts_from: Time,
-    /// Size in use at the last look.
+    /// Size in use at the last call of `consider`.
     in_use: u64,
 }
 
 impl DefragmentationSchedule {
-    /// Looks at the store's size. Returns the run that begins now, if one is due.
+    /// Takes a new measurement of the store. If a run is due, marks it as begun and returns its
+    /// scope.
     pub fn consider(&mut self, now: Time, size: StoreSize) -> Option<Scope> {
         // While rows are being removed, another run would be needed soon.
-        let is_quiet = size.in_use >= core::mem::replace(&mut self.in_use, size.in_use);
+        let is_not_shrinking = size.in_use >= core::mem::replace(&mut self.in_use, size.in_use);
         let waste = size.allocated.saturating_sub(size.in_use);
         let percent = |percent: u64| WASTE_BYTES_MIN.max(size.in_use / 100 * percent);
         // A store that replaced another one counts from 0.
         let removed = size.removed.checked_sub(self.removed).unwrap_or(size.removed);
         let is_converting = size.is_outdated && self.converts_from <= now;
-        let is_new = removed >= percent(NEW_PERCENT) || is_converting;
-        let is_repeat = !is_new && self.failures == 0;
-        let more = if is_repeat { REPEAT_REST * (1 << self.repeats) } else { Duration::ZERO };
-        let is_rested = self.rests_until.is_none_or(|until| until + more <= now);
-        let is_wasteful = is_quiet && waste >= percent(WASTE_PERCENT);
+        let has_new_work = removed >= percent(NEW_PERCENT) || is_converting;
+        let is_repeat = !has_new_work && self.failures == 0;
+        let repeat_pause =
+            if is_repeat { REPEAT_REST * (1 << self.repeats) } else { Duration::ZERO };
+        let is_rested = self.rests_until.is_none_or(|until| until + repeat_pause <= now);
+        let is_wasteful = is_not_shrinking && waste >= percent(WASTE_PERCENT);
         let is_worth = is_wasteful || is_converting;
         if self.under_way.is_some() || !is_worth || !is_rested {
             return None;
         }
         self.repeats =
-            if is_new { 0 } else { REPEATS_MAX.min(self.repeats + u32::from(is_repeat)) };
+            if has_new_work { 0 } else { REPEATS_MAX.min(self.repeats + u32::from(is_repeat)) };
         self.under_way = Some(size.removed);
         self.is_converting = is_converting;
-        Some(if is_new { Scope::Incremental } else { Scope::Full })
+        Some(if has_new_work { Scope::Incremental } else { Scope::Full })
     }
 
     /// Panics if the counts of runs and the pauses disagree. A server never calls it.
@@ -103,7 +110,8 @@ impl DefragmentationSchedule {
 
     /// Notes that a run begins because an operator asked for it.
     pub fn on_requested(&mut self) {
-        // It may come before the latest removals are final, so it does not count for them.
+        // A requested run may begin before the latest removals are final, so they still count
+        // towards the next automatic run.
         self.under_way = Some(self.removed);
     }
 

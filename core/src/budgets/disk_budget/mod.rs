@@ -1,4 +1,4 @@
-//! The disk budget: the one owner of free space.
+//! Decides which work may use the free disk space, and which work stops first as a disk fills.
 //!
 //! ```text
 //!   free space on a disk with the log or the store, if it has 640 MiB or more
@@ -11,15 +11,16 @@
 //!    20      the store's own merges wait
 //! ```
 //!
-//! The log and the store's checkpoints never ask: the rest of the disk is kept for them. All other
-//! work [begins](DiskBudget::begin) with the size that it expects, and [asks](DiskBudget::extend)
-//! again for each piece, because other programs take space too. The shell measures the disk for
-//! each question. Work that is refused removes its partial output.
+//! The Raft log and the store's checkpoints never ask for space: the rest of the disk is kept for
+//! them. All other work [begins](DiskBudget::begin) a *claim* with the size that it expects to
+//! write, and [asks](DiskBudget::extend) again before each *piece* that it writes, because other
+//! programs take space too. The caller measures the disk before each request. Work that is refused
+//! removes its partial output.
 //!
 //! Invariants:
 //! - No granted piece takes a disk below the limit of its kind of work.
-//! - Space that one work expects is not promised to another.
-//! - Work on a disk without log and store only has to fit.
+//! - Space that one claim expects is not promised to another.
+//! - On a disk that holds neither the Raft log nor the store, work may use all free space.
 
 mod defragmentation;
 mod rewrites;
@@ -39,16 +40,16 @@ use crate::time::{Duration, Time};
 pub const RESERVE_BYTES: u64 = 160 << 20;
 /// On a small disk, the reserve is this fraction (1/4) of its size.
 const RESERVE_PART: u64 = 4;
-/// Enough for the next segment of the log.
+/// Enough for the next segment file of the Raft log.
 const SEGMENT_BYTES: u64 = 80 << 20;
-/// How long a snapshot that did not fit is taken as the size of the next one. The leader sends
-/// again at once, but its store may shrink.
+/// How long the size of a snapshot that did not fit is assumed for the next snapshot. The leader
+/// retries at once, so the size is remembered; its store may shrink, so the size expires.
 const SNAPSHOT_REMEMBERED: Duration = Duration::from_secs(30);
 
-/// A file system, as the shell has just measured it.
+/// A measurement of a file system, which the caller has just taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Disk {
-    /// Tells it from other file systems.
+    /// Distinguishes this file system from others.
     pub id: u64,
     /// Bytes that can still be written.
     pub free: u64,
@@ -61,7 +62,8 @@ impl Disk {
         RESERVE_BYTES.min(self.total / RESERVE_PART)
     }
 
-    /// A low disk needs this much above the reserve to have room again: catching up takes space.
+    /// The free space above the reserve that a low disk needs before it stops counting as low. The
+    /// member takes space when it catches up.
     fn margin(self) -> u64 {
         self.reserve() / 4
     }
@@ -81,13 +83,13 @@ pub enum Work {
     IncomingSnapshot,
     /// Files that a member can do without: recordings, old logs, and backups on its own disk.
     Diagnostics,
-    /// Keeping recordings and a backup's backlog that are written already; asked with 0 bytes.
+    /// Keeping the recordings and the backup's backlog that are already written. It claims 0 bytes.
     KeepingDiagnostics,
-    /// Lines of the log, which must still be able to say that the disk is low.
+    /// Lines of the diagnostic log, which must still be able to report that the disk is low.
     LogLines,
 }
 
-/// Names work that has begun.
+/// Identifies the claim of work that has begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClaimId(u64);
 
@@ -118,17 +120,17 @@ impl fmt::Display for NoSpace {
 
 impl core::error::Error for NoSpace {}
 
-/// Work that has begun.
+/// The space that one running job has been granted, and still expects to need.
 #[derive(Clone, Copy, Debug)]
 struct Claim {
     work: Work,
-    /// Its disk when it began.
+    /// The measurement of the disk when the work began.
     start: Disk,
-    /// Bytes that it expects and has not asked for yet.
+    /// Bytes that the work expects to write and has not asked for yet.
     expected: u64,
-    /// The last piece, which may not be on the disk yet.
+    /// The size of the last granted piece, which may not be on the disk yet.
     piece: u64,
-    /// All pieces.
+    /// The total size of all granted pieces.
     granted: u64,
 }
 
@@ -137,10 +139,11 @@ struct Claim {
 pub struct DiskBudget {
     /// The disks of the log and the store, and whether each is low.
     data_disks: BTreeMap<u64, bool>,
-    /// One for each work under way.
+    /// One claim for each running job.
     claims: BTreeMap<ClaimId, Claim>,
     next_claim: u64,
-    /// For each disk, the least size of the last snapshot that did not fit, and when it expires.
+    /// For each disk, a lower bound of the size of the last snapshot that did not fit, and the time
+    /// when that bound expires.
     refused_snapshots: BTreeMap<u64, (u64, Time)>,
 }
 
@@ -152,7 +155,7 @@ impl DiskBudget {
         *is_low
     }
 
-    /// Begins work that expects to write so many bytes; 0 if it does not know.
+    /// Opens a claim for work that expects to write `expected` bytes, or 0 if the size is unknown.
     pub fn begin(
         &mut self,
         now: Time,
@@ -178,7 +181,7 @@ impl DiskBudget {
         Ok(id)
     }
 
-    /// Asks for the next piece of work. All earlier ones are written.
+    /// Asks for space for the next piece of a claim. All its earlier pieces must have been written.
     pub fn extend(
         &mut self,
         now: Time,
@@ -204,7 +207,8 @@ impl DiskBudget {
         self.claims.remove(&id);
     }
 
-    /// Panics if a claim is not one that this budget has given. A server never calls it.
+    /// Panics if a claim has an ID that was never issued, or inconsistent sizes. A server never
+    /// calls it.
     pub fn check_invariants(&self) {
         for (id, claim) in &self.claims {
             assert!(id.0 < self.next_claim, "the next claim takes the place of {id:?}");
@@ -213,11 +217,12 @@ impl DiskBudget {
     }
 
     fn check(&self, id: ClaimId, claim: &Claim, disk: Disk, needed: u64) -> Result<(), NoSpace> {
-        // A defragmentation may wait for a merge, which therefore must not wait for it.
-        let goes_first = matches!(claim.work, Work::StoreMerge | Work::LogLines);
+        // A defragmentation may wait for a merge, so the space that other claims only expect must
+        // not hold up the merge.
+        let has_priority = matches!(claim.work, Work::StoreMerge | Work::LogLines);
         let others =
             self.claims.iter().filter(|(other, it)| **other != id && it.start.id == disk.id);
-        let promised = others.map(|(_, it)| it.piece + if goes_first { 0 } else { it.expected });
+        let promised = others.map(|(_, it)| it.piece + if has_priority { 0 } else { it.expected });
         let kept = promised.fold(self.limit(claim), u64::saturating_add);
         match needed.saturating_add(kept) <= disk.free {
             true => Ok(()),
@@ -233,10 +238,10 @@ impl DiskBudget {
         }
         let reserve = disk.reserve();
         // A defragmentation is the way out of a full disk, so a small one always fits.
-        let above = |base: u64| base + disk.margin().min((disk.free - base) / 2);
+        let plus_margin = |base: u64| base + disk.margin().min((disk.free - base) / 2);
         match claim.work {
-            Work::AutomaticDefragmentation if disk.free >= reserve => above(reserve),
-            Work::AutomaticDefragmentation | Work::RequestedDefragmentation => above(0),
+            Work::AutomaticDefragmentation if disk.free >= reserve => plus_margin(reserve),
+            Work::AutomaticDefragmentation | Work::RequestedDefragmentation => plus_margin(0),
             Work::StoreMerge => reserve / 8,
             Work::IncomingSnapshot | Work::LogLines => reserve.min(SEGMENT_BYTES),
             Work::Diagnostics => 2 * reserve,

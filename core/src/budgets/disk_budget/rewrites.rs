@@ -1,8 +1,9 @@
 //! Chooses the segments of the store that a defragmentation rewrites.
 //!
-//! A rewrite costs a segment's live records and frees its garbage, so those with the largest share
-//! of garbage go first. Small neighbours join them, which keeps the number of files in proportion
-//! to the data.
+//! A *segment* is a file with the records of a range of revisions, and its *garbage* is the removed
+//! records that are still in it. A rewrite copies the live records and frees the garbage, so the
+//! segments with the largest share of garbage go first. Small neighbours are merged into them,
+//! which keeps the number of files in proportion to the data.
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -10,13 +11,13 @@ use core::ops::Range;
 
 /// Size of the records at which a segment of the store is full, before compression.
 pub const STORE_SEGMENT_BYTES: u64 = 16 << 20;
-/// Size up to which a segment joins its neighbours.
+/// Size up to which a segment is merged with its neighbours.
 const SMALL_BYTES: u64 = STORE_SEGMENT_BYTES / 8;
 /// Garbage that may stay, in percent of the live records. Less would need more rewriting: with
 /// random overwrites, 31 % means that each record is copied about 1.3 times.
 pub(super) const KEPT_PERCENT: u64 = 31;
-/// Shares of garbage in a segment, in thousandths: below the first it is never worth a rewrite,
-/// from the second on always.
+/// Shares of garbage in a segment, in thousandths. An incremental defragmentation never picks a
+/// segment below `SHARE_MIN`, and always picks one from `SHARE_ALWAYS` on.
 const SHARE_MIN: u64 = 200;
 const SHARE_ALWAYS: u64 = 750;
 
@@ -35,52 +36,56 @@ impl SegmentSize {
         Self { live: sum(|it| it.live), garbage: sum(|it| it.garbage) }
     }
 
-    fn share(self) -> u64 {
+    fn garbage_share(self) -> u64 {
         self.garbage * 1_000 / (self.live + self.garbage).max(1)
     }
 }
 
-/// Returns runs of neighbouring segments, each to be rewritten as one, the best first. With
-/// `is_complete` they contain all garbage.
+/// Returns runs of neighbouring segments, each to be rewritten as one segment, ordered by falling
+/// share of garbage. With `is_complete`, the runs contain all garbage.
 pub fn plan_rewrites(segments: &[SegmentSize], is_complete: bool) -> Vec<Range<usize>> {
     let chosen = choose(segments, is_complete);
     let mut runs: Vec<Range<usize>> = Vec::new();
     let mut run_live = 0;
-    for (at, segment) in segments.iter().enumerate() {
-        if !chosen[at] && segment.live + segment.garbage > SMALL_BYTES {
+    for (position, segment) in segments.iter().enumerate() {
+        if !chosen[position] && segment.live + segment.garbage > SMALL_BYTES {
             continue;
         }
-        // Segments without live records need no free space, so they stay among themselves.
+        // Segments without live records can be dropped without any free space, so they never share
+        // a run with segments that need copying.
         let fits = run_live + segment.live <= STORE_SEGMENT_BYTES
             && (run_live == 0) == (segment.live == 0);
-        match runs.last_mut().filter(|run| run.end == at && fits) {
-            Some(run) => (run.end, run_live) = (at + 1, run_live + segment.live),
+        match runs.last_mut().filter(|run| run.end == position && fits) {
+            Some(run) => (run.end, run_live) = (position + 1, run_live + segment.live),
             None => {
-                runs.push(at..at + 1);
+                runs.push(position..position + 1);
                 run_live = segment.live;
             }
         }
     }
     runs.retain(|run| run.len() > 1 || chosen[run.start]);
-    runs.sort_by_cached_key(|run| Reverse(SegmentSize::of_all(&segments[run.clone()]).share()));
+    runs.sort_by_cached_key(|run| {
+        Reverse(SegmentSize::of_all(&segments[run.clone()]).garbage_share())
+    });
     runs
 }
 
 /// Says for each segment whether its garbage is freed.
 fn choose(segments: &[SegmentSize], is_complete: bool) -> Vec<bool> {
     let all = SegmentSize::of_all(segments);
-    // At least a segment's worth, so that a small store is not rewritten for each few removals.
+    // Free at least a segment's worth, so that a small store is not rewritten after every few
+    // removals.
     let excess = all.garbage.saturating_sub(all.live / 100 * KEPT_PERCENT);
-    let mut wanted = excess.max(STORE_SEGMENT_BYTES);
+    let mut bytes_to_free = excess.max(STORE_SEGMENT_BYTES);
     let mut order: Vec<usize> = (0..segments.len()).collect();
-    order.sort_by_key(|at| Reverse(segments[*at].share()));
+    order.sort_by_key(|position| Reverse(segments[*position].garbage_share()));
     let mut chosen = alloc::vec![false; segments.len()];
-    for at in order {
-        let garbage = segments[at].garbage;
-        let share = segments[at].share();
-        let is_worth = share >= if wanted > 0 { SHARE_MIN } else { SHARE_ALWAYS };
-        chosen[at] = garbage > 0 && (is_complete || is_worth);
-        wanted = wanted.saturating_sub(garbage);
+    for position in order {
+        let garbage = segments[position].garbage;
+        let garbage_share = segments[position].garbage_share();
+        let is_worth = garbage_share >= if bytes_to_free > 0 { SHARE_MIN } else { SHARE_ALWAYS };
+        chosen[position] = garbage > 0 && (is_complete || is_worth);
+        bytes_to_free = bytes_to_free.saturating_sub(garbage);
     }
     chosen
 }
@@ -120,8 +125,8 @@ mod tests {
             let mut copied = 0;
             let mut added = 0;
             for round in 0..200 {
-                for (at, segment) in (0..).zip(&mut segments) {
-                    let removed = segment.live * (40 + sample(1, 1, round, at) % 21) / 1_000;
+                for (position, segment) in (0..).zip(&mut segments) {
+                    let removed = segment.live * (40 + sample(1, 1, round, position) % 21) / 1_000;
                     segment.live = segment.live - removed;
                     segment.garbage = segment.garbage + removed;
                 }

@@ -1,5 +1,5 @@
-//! Asks a changing set of URLs again and again, and keeps the newest replies. Each URL has its own
-//! pace, so a dead machine delays no other.
+//! Polls a changing set of URLs, and keeps the newest reply from each. Each URL is polled on its
+//! own schedule, so a dead machine delays no other.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;

@@ -1,4 +1,5 @@
-//! Tells a member that has moved from a copy of its data, which must not run.
+//! Distinguishes a member that has moved to another address from a copy of a member's data, which
+//! must not run.
 
 use alloc::string::String;
 use core::fmt;
@@ -8,8 +9,8 @@ use super::{Profile, Settings};
 use crate::ids::MemberId;
 use crate::member::Facts;
 
-/// How this member has turned out to run on a copy of a data directory. It is displayed with its
-/// remedy.
+/// The way in which this member was found to run on a copy of a data directory. Its `Display` text
+/// includes the remedy.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum DetectedCopy<'a> {
     /// Another process runs as this member, at the URL that the membership has for it.
@@ -20,8 +21,8 @@ pub(super) enum DetectedCopy<'a> {
     ClusterUnlisted { url: &'a str },
 }
 
-/// Tells from the answers whether this member is a copy. A member that `is_located` has told others
-/// its URL already.
+/// Decides from other machines' answers whether this member is a copy. `is_located` says that it
+/// has already passed this check once, and has told the others its URL.
 pub(super) fn find<'a>(
     settings: &Settings,
     facts: &Facts,
@@ -53,11 +54,13 @@ fn is_original(other: &Profile, facts: &Facts, is_located: bool) -> bool {
     if !is_located {
         return true;
     }
-    // This member may have served since, so it yields only to one that is not behind it.
+    // This member may have served clients since, so it yields only to a process that has a leader
+    // and has applied at least as much.
     other.has_leader() && other.applied >= facts.applied.get()
 }
 
-/// Equal restores on several machines make as many clusters, all with the same IDs.
+/// Detects that the same snapshot was restored on several machines, which makes separate clusters
+/// with the same IDs.
 fn find_other_restore<'a>(
     settings: &Settings,
     facts: &Facts,
@@ -72,7 +75,7 @@ fn find_other_restore<'a>(
     Some(DetectedCopy::RestoredTwice { other_name: &other.name })
 }
 
-/// A copy for tests has a list of its own.
+/// Detects a copy made for tests, whose `--join` list does not lead to the original cluster.
 fn find_other_list<'a>(
     own: &[String],
     facts: &Facts,
@@ -83,7 +86,7 @@ fn find_other_list<'a>(
     if !contacts.has_tried(own) {
         return None;
     }
-    // The list leads to the cluster, by whatever names.
+    // The list does reach the cluster, perhaps under other host names.
     if contacts.at(own).any(has_stayed) {
         return None;
     }

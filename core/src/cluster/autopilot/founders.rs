@@ -1,5 +1,6 @@
-//! The IDs and first entries of a new cluster. Each founder adds a random number, so a cluster has
-//! other IDs than every one before it at the same addresses.
+//! Derives the IDs and first entries of a new cluster. Each *founder*, or initial member,
+//! contributes a random number, so the IDs differ from those of every earlier cluster at the same
+//! addresses.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;

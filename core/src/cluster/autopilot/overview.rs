@@ -1,5 +1,6 @@
-//! The conditions of the members as one without `--join` sees them. It asks the others only while
-//! an operator asks it, so it has single answers and no history of them.
+//! Reports the condition of all members from a member that runs without `--join`. Such a member
+//! polls the others only while an operator asks for the status, so it has one answer from each and
+//! no history.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

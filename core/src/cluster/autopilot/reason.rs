@@ -1,4 +1,5 @@
-//! The reasons for a leader's steps, and for taking none.
+//! The reasons why the leader's autopilot takes a *step*, one change of the cluster's members, or
+//! takes none. A *spare* is a learner that the autopilot may promote.
 
 use core::fmt;
 

@@ -5,8 +5,9 @@
 //!               (can be undone)                                 (clients go)
 //! ```
 //!
-//! The spare votes before the retired member is removed, so the cluster survives a failure at each
-//! moment. A retired voter that does not work is replaced like a dead one, without the wait.
+//! A *spare* is a learner that the autopilot may promote. It becomes a voter before the retired
+//! member is removed, so the cluster can survive a failure at any moment. A retired voter that does
+//! not work is replaced like a dead one, without the usual wait.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

@@ -1,5 +1,6 @@
-//! The wanted number of voters. Those that were added by hand since the size was set raise it, so
-//! that a tool which manages members gets the size that it asks for.
+//! Computes the wanted number of voters. Voters that were added by hand since the size was set
+//! raise that number, so that an external tool which manages members gets the size that it asks
+//! for.
 
 use crate::member::{Facts, Roster};
 

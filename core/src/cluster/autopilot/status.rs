@@ -1,4 +1,8 @@
-//! Tells operators the condition of each member, what comes next, and what that waits for.
+//! Tells operators the condition of each member, the autopilot's next step, and what that step
+//! waits for.
+//!
+//! The *autopilot* manages the members of a cluster with `--join`. Its *roster* records the wanted
+//! number of voters and the members that it may change. A *spare* is a learner in the roster.
 
 use alloc::format;
 use alloc::string::{String, ToString};

@@ -1,4 +1,5 @@
-//! Guesses the evidence of etcd and earlier releases from the little that they say.
+//! Infers the *evidence* of a peer, the description of its data, for etcd and earlier releases,
+//! which report little. An *origin* is the data with which a cluster began.
 //!
 //! | Peer | Tells | Does not tell |
 //! |---|---|---|

@@ -1,4 +1,5 @@
-//! The part of the evidence that describes a log. Greetings, answers and profiles carry it.
+//! The part of a machine's *evidence*, the description of its data, that concerns its Raft log.
+//! Machines send it when they connect, and when they answer each other's status queries.
 
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -1,5 +1,5 @@
-//! The inputs and outputs of [`Lifecycle`](super::Lifecycle). They are exhaustive, so that no shell
-//! drops one.
+//! The inputs and outputs of [`Lifecycle`](super::Lifecycle). The enums are exhaustive, so that a
+//! *shell*, the server or simulator that does the I/O, cannot overlook a variant.
 
 use alloc::boxed::Box;
 use alloc::string::String;

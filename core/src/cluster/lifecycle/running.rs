@@ -1,4 +1,6 @@
-//! The two state machines that run beside an open member: its history check and its autopilot.
+//! Drives the two state machines that run beside a started member: the *history check*, which
+//! compares its data with its peers', and the *autopilot*, which manages the members under
+//! `--join`.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;

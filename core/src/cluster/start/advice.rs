@@ -1,4 +1,4 @@
-//! The words with which a member explains that it stops, or keeps away from a peer.
+//! The messages that tell an operator why a member stops, or blocks a peer.
 
 use alloc::format;
 use alloc::string::String;

@@ -1,4 +1,5 @@
-//! The steps that a start takes on its disk, before and after it has decided who it is.
+//! The steps that a starting process takes on its data directory, before and after it has decided
+//! which member of which cluster it is.
 //!
 //! ```text
 //!   check --has entries--> opens
@@ -12,21 +13,23 @@ use alloc::vec::Vec;
 
 use super::{BlankLog, Decision};
 
-/// The content of a data directory, as far as a start looks at it first.
+/// What a starting process first finds in its data directory.
 #[derive(Clone, Debug)]
 pub struct Contents {
     /// Whether it has a log, if only an empty one.
     pub has_log: bool,
     /// Whether it has a store with rows. That matters only without a log.
     pub has_rows: bool,
-    /// The advice that an earlier run has left when it met another history.
+    /// The message for the operator that an earlier run has left, when it found that its peers'
+    /// data has another history than its own.
     pub marker: Option<String>,
 }
 
 /// The reason why a process ends before it speaks to another machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The member would serve its own history until a peer connects. This is the marker's advice.
+    /// The directory has a marker, with this message. If it started, the member would serve its
+    /// diverged data until a peer connects.
     OtherHistory(String),
     /// The log is lost, or its disk is not mounted yet.
     StoreWithoutLog,
@@ -61,8 +64,8 @@ impl Contents {
     }
 }
 
-/// The steps that carry a decision out, in their order. The machine `has_staged` a backup if it has
-/// `--restore-from`.
+/// Returns the steps that carry out a decision, in order. `has_staged` says that `--restore-from`
+/// has prepared a backup for installation.
 pub fn steps(decision: &Decision, log: Option<BlankLog>, has_staged: bool) -> Vec<Step> {
     let restores = has_staged && decision.is_founder;
     let is_own = |log: BlankLog| (log.cluster, log.member) == (decision.cluster, decision.member);

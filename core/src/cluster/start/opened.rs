@@ -1,4 +1,6 @@
-//! The inputs and outputs of [`HistoryCheck`](super::HistoryCheck).
+//! The inputs and outputs of [`HistoryCheck`](super::HistoryCheck), which checks that a running
+//! member and its peers have the same *history*: the same committed entries since the cluster was
+//! founded or restored.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -10,7 +12,7 @@ use crate::ids::{ClusterId, LogIndex, MemberId};
 use crate::member::Config;
 use crate::storage::LogContents;
 
-/// A member as it was opened.
+/// What is known about a member when its log and store have just been opened.
 #[derive(Clone, Debug, Default)]
 pub struct Opened {
     /// Its cluster.
@@ -21,9 +23,9 @@ pub struct Opened {
     pub peers: Vec<Peer>,
     /// Whether it has no data, and does not know whether it ever had any.
     pub may_be_first: bool,
-    /// The last entry of its log, if it has none of a leader.
+    /// The last index of its log, if no leader has written any entry in it.
     pub initial_index: Option<LogIndex>,
-    /// Its history, as far as it is known before the first view.
+    /// The ID of its history, as far as it is known before any entry is applied.
     pub history: HistoryId,
 }
 
@@ -97,7 +99,8 @@ pub enum HistoryOutput {
     Stop {
         /// The operator reads here what happened, and what to do.
         advice: String,
-        /// Whether later starts must be refused, too: the member would serve before it is greeted.
+        /// Whether later starts must be refused, too: the member would serve clients before any
+        /// peer connects to it.
         is_lasting: bool,
     },
 }

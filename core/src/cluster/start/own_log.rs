@@ -1,4 +1,4 @@
-//! Reads from a log, as it was opened, what its member must know before its first view.
+//! Reads from a newly opened log what a member must know before it has published any applied state.
 
 use alloc::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
-//! Whether a store may be opened, and what becomes of it when a snapshot replaces it.
+//! Decides whether a store may be opened, and what becomes of it when a snapshot replaces it.
+//!
+//! The *rules* are the version of the logic that applies entries, which also fixes the store's
+//! layout. All members change to newer rules at the same entry.
 
 use alloc::format;
 use core::ops::ControlFlow;
@@ -23,8 +26,9 @@ pub fn check_layout(
     layout::check(store, known.into(), ApplyRules::First).map(drop)
 }
 
-/// Reads all records if the log can fill another store. Only a start repairs from the log, so it
-/// must find what a later read would. A log that is still whole is short, and so is this check.
+/// Reads all records, to find damage, if the log is uncompacted and so could rebuild the store.
+/// Only a start repairs from the log, so it must find the damage that a later read would. An
+/// uncompacted log is short, so this check is quick.
 pub fn check_records(store: &dyn StateRead, log: &LogContents) -> Result<(), StorageFault> {
     match log.metadata.index {
         LogIndex(0) => store.scan(Table::Key, &[], &[], &mut |_, _| ControlFlow::Continue(())),
@@ -32,9 +36,9 @@ pub fn check_records(store: &dyn StateRead, log: &LogContents) -> Result<(), Sto
     }
 }
 
-/// Checks that the store went over to newer rules where the log says so. An older release that was
-/// started too late has filled it without them. It then counts as damaged, before its digest makes
-/// the whole cluster refuse writes.
+/// Checks that the store changed to newer rules where the log says so. An older release may have
+/// applied that entry without changing. The store then counts as damaged, before its differing
+/// digest (the hash of its writes) makes the whole cluster refuse writes.
 pub fn check_rules_followed(
     store: &dyn StateRead,
     log: &LogContents,
@@ -48,10 +52,12 @@ pub fn check_rules_followed(
     let stored = stored_metadata(store)?.index;
     let mut applied = log.entries.iter().rev().skip_while(|entry| entry.index > stored);
     match applied.find_map(|entry| Some((entry.index, rules_of(entry)?))) {
-        Some((index, due)) if rules < due && due <= known => Err(StorageFault::damage(format!(
-            "an older release has applied entry {index} without changing to store layout {}",
-            due.number()
-        ))),
+        Some((index, logged_rules)) if rules < logged_rules && logged_rules <= known => {
+            Err(StorageFault::damage(format!(
+                "an older release has applied entry {index} without changing to store layout {}",
+                logged_rules.number()
+            )))
+        }
         _ => Ok(()),
     }
 }
@@ -64,12 +70,14 @@ fn rules_of(entry: &Entry) -> Option<ApplyRules> {
     ApplyRules::from_number(request.cluster_version_set?.apply_rules)
 }
 
-/// Whether a store must be kept when a snapshot replaces it: it is sound, and merely differs.
+/// Whether a store must be kept when a snapshot replaces it. That is so if its member was *fenced*
+/// for differing from the others: the store itself is intact.
 pub fn is_kept_when_replaced(store: &dyn StateRead) -> bool {
     meta::load_number(store, meta::FENCED).is_ok_and(|index| index > Some(0))
 }
 
-/// The revision that a store with this row has at least. Its own is the highest of all its rows.
+/// Returns the lowest revision that a store with this row can have. A store's revision is the
+/// maximum over all its rows.
 pub fn revision_in(table: Table, key: &[u8], value: &[u8]) -> i64 {
     let compactions = [meta::SCHEDULED_COMPACT, meta::FINISHED_COMPACT].map(str::as_bytes);
     let revision = match table {

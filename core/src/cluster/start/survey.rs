@@ -1,4 +1,5 @@
-//! One round of questions to the peers that a member knows of, and the greetings of others.
+//! Collects one round of answers from the peers that a starting member knows of, and the
+//! *greetings* of others: what a member says about itself when it connects.
 
 use alloc::format;
 use alloc::string::String;

@@ -73,8 +73,8 @@ impl Change {
             .is_ok_and(|context: ConfChangeContext| context.is_checked)
     }
 
-    /// Encodes a change that its leader has checked. An added learner says so: members then need
-    /// not count learners again. etcd's members ignore that.
+    /// Encodes a change that the leader has checked. The entry for a new learner is marked as
+    /// checked, so that members need not check the limit on learners again. etcd ignores the mark.
     pub(crate) fn encode_checked(&self, id: RequestId) -> ConfChange {
         let mut change = self.encode(id);
         if let Self::Add(record) = self
@@ -116,8 +116,8 @@ impl Change {
 }
 
 impl Members {
-    /// Applies a change, or refuses it. All members decide alike, because the entry stays in the
-    /// log. Only accepted changes affect raft's configuration.
+    /// Applies a change, or refuses it. All members decide alike, because a refused entry stays in
+    /// the log too. Only accepted changes affect raft's configuration.
     pub(crate) fn apply_change(&mut self, change: &Change) -> Result<Vec<Write>, Refusal> {
         self.check_change(change)?;
         Ok(match change {

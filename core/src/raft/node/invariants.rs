@@ -1,4 +1,5 @@
-//! The invariants of the node, and the facts that only the invariants of the replica ask for.
+//! The invariants of the Raft node, and the accessors that only the invariant checks of `Replica`
+//! use.
 
 use ::raft::StateRole;
 

@@ -1,8 +1,8 @@
 //! The only module that touches the `raft` crate's node.
 //!
-//! Every call into the crate goes through [`Node::call`], which replaces its random numbers: the
-//! crate draws election timeouts from the operating system's randomness, and here they are a
-//! function of (seed, member, boot, term, campaign).
+//! Every call into the crate goes through [`Node::call`], which replaces the crate's random
+//! numbers. The crate draws election timeouts from the operating system; here they are a function
+//! of seed, member, term, campaign and *boot*, a number that differs for each start of the process.
 //!
 //! The crate's own batching of appends stays off: it merges new entries into an earlier, empty
 //! append without comparing their indexes, which goes wrong when several steps are taken between

@@ -3,8 +3,9 @@
 //! To "cut" the log is to compact it: entries that the store has are removed from its beginning.
 //! Some are kept for followers that lag, but fewer if they are "shared": all members have them.
 //!
-//! A large snapshot takes minutes. The entries after it stay until its receiver has them, or it
-//! would need the next snapshot at once, and so on for as long as clients write.
+//! Sending a large snapshot takes minutes. The entries after it are kept until its receiver has
+//! them. Otherwise the receiver would need another snapshot at once, and so on for as long as
+//! clients write.
 
 use alloc::vec::Vec;
 

@@ -25,8 +25,10 @@ impl Autopilot {
             .into())
     }
 
-    /// A tool that manages members stops a machine only after it has removed the member. That
-    /// machine must not take a vote again meanwhile. The autopilot's own removals leave none free.
+    /// Refuses to rejoin if the member has `--initial-cluster` and was removed by hand. A tool that
+    /// manages members stops a machine only after removing its member, and the machine must not
+    /// become a voter again meanwhile. The autopilot's own removals never leave a voter's place
+    /// free.
     fn check_return(&self) -> Result<(), String> {
         let facts = &*self.facts;
         let others = facts.members.iter().filter(|member| member.id != facts.member.get());
@@ -40,8 +42,9 @@ impl Autopilot {
             .into())
     }
 
-    /// Whether a recovered member has removed this one. Then it must not start again: with other
-    /// such voters it would serve old data, whenever the recovered member is away.
+    /// Whether a recovered member has removed this one. Then this one must not start again:
+    /// together with other removed voters, it would serve old data whenever the recovered member is
+    /// down.
     pub fn is_removed_by_recovery(&self) -> bool {
         self.is_removal_agreed == Some(false)
     }
