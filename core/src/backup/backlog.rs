@@ -30,8 +30,8 @@ use crate::time::{Duration, Time};
 const LATE: Duration = Duration::from_secs(1);
 /// Time between uploads that fail.
 const RETRY: Duration = Duration::from_millis(500);
-/// In full segments: the memory above which segments go to the disk at once, the memory above which
-/// they are dropped, and the most disk space.
+/// Limits in units of a full segment. Above `MEMORY_AIM`, segments in memory go to the disk at
+/// once; above `MEMORY_MAX`, they are dropped. `DISK_MAX` limits the disk space.
 const MEMORY_AIM: u64 = 4;
 const MEMORY_MAX: u64 = 16;
 const DISK_MAX: u64 = 1_024;
@@ -43,7 +43,7 @@ struct Held {
     name: Name,
     body: Arc<Body>,
     bytes: u64,
-    /// When its first change was applied, and when it was cut.
+    /// When its first change was applied.
     since: Time,
     cut_at: Time,
 }
@@ -89,7 +89,8 @@ impl Backlog {
         }
     }
 
-    /// Drops all segments but the newest one in memory, whose upload tells when the bucket is back.
+    /// Drops all segments but the newest one in memory, which leaves a gap. Retrying that segment's
+    /// upload shows when the bucket is reachable again.
     pub(super) fn give_up(&mut self, why: &str) {
         let older = self.held.len().saturating_sub(1);
         let saved = core::mem::take(&mut self.saved);
@@ -113,7 +114,7 @@ impl Backlog {
         }
     }
 
-    /// Whether the end of the process would lose nothing.
+    /// Whether the process could end now without losing a segment that is still useful.
     pub(super) fn is_saved(&self) -> bool {
         (self.held.is_empty() || self.has_given_up) && !self.is_disk_busy
     }
@@ -159,7 +160,8 @@ impl Backlog {
         work
     }
 
-    /// `is_urgent`: the process is about to end.
+    /// Returns the next job for the local disk, if it is idle. `is_urgent` says that the process is
+    /// about to end.
     pub(super) fn poll_disk(&mut self, now: Time, is_urgent: bool) -> Option<Work> {
         if self.is_disk_busy {
             return None;
@@ -176,7 +178,7 @@ impl Backlog {
         if !self.discards.is_empty() {
             return Some(Work::Discard(core::mem::take(&mut self.discards)));
         }
-        // No base would lead to the segment.
+        // After a gap the segment could not be restored, so it is not worth saving.
         if self.has_given_up {
             return None;
         }
@@ -202,7 +204,8 @@ impl Backlog {
                 self.has_given_up = false;
                 self.events.extend(self.retry_at.take().map(|_| Event::Resumed));
             }
-            // It was uploaded from the disk, and may have been dropped meanwhile.
+            // The segment's file on the local disk is damaged or missing; it may have been dropped
+            // meanwhile.
             Err(fault @ Fault::Damaged(..)) => self.drop_until(name, &fault.to_string()),
             Err(fault) => {
                 if self.retry_at.replace(now + RETRY).is_none() {
@@ -251,7 +254,8 @@ impl Backlog {
         self.is_disk_busy = false;
     }
 
-    /// The state machine wakes at `wake`. `may_upload`: it would begin an upload that is due.
+    /// Panics if the backlog is inconsistent, or if the timer `wake` is later than pending work.
+    /// `may_upload` says that the caller would begin an upload that is due.
     pub(super) fn check_invariants(
         &self,
         now: Time,

@@ -24,13 +24,13 @@ use crate::time::{Duration, Time};
 const DAMAGE_MAX: usize = 1_024;
 /// The time between samples, by which a leader notices an emptied bucket long before its survey.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
-/// A sample takes at most this fraction (1/64) of a full segment.
+/// Only uploads of at most this fraction (1/64) of a full segment are used as samples.
 const SAMPLE_PART: u64 = 64;
 
 /// The two sets of objects that are scrubbed, each in its own passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ScrubSet {
-    /// The newest base and the segments since.
+    /// The newest base, which is a full copy of the store, and the segments of changes after it.
     Current,
     Older,
 }
@@ -62,7 +62,7 @@ impl Task {
         self.deletes() || matches!(self, Self::Merge(_))
     }
 
-    /// Returns the damage that it has found, or why the bucket could not be used.
+    /// Runs the task. Returns the damage that it has found, or why the bucket could not be used.
     pub(super) fn run(&self, bucket: &dyn Bucket) -> Result<Vec<Fault>, Fault> {
         let damage = |done: Result<(), Fault>| match done {
             Err(fault) if fault.object().is_some() => Some(Ok(fault)),
@@ -73,7 +73,8 @@ impl Task {
                 let read = |name| Body::read(bucket, name).map(drop);
                 return names.iter().map(read).filter_map(damage).collect();
             }
-            // Uploads report a bucket that is away, and credentials need not allow reads.
+            // Report only damage. Uploads already report an unreachable bucket, and the credentials
+            // may not allow reading.
             Self::Sample(name) => {
                 let fault = Body::read(bucket, name).err();
                 return Ok(fault.into_iter().filter(|fault| fault.object().is_some()).collect());
@@ -100,7 +101,7 @@ impl Task {
 struct ScrubPass {
     /// The last object that was read; `None` between passes.
     until: Option<Name>,
-    /// When the next one may begin.
+    /// When the next pass may begin.
     next_at: Time,
 }
 
@@ -128,9 +129,11 @@ pub(super) struct Tasks {
     samples: Option<Samples>,
     merged_until: u64,
     passes: [ScrubPass; 2],
-    /// A time of the bucket's clock, and when it had passed. A full bucket shows no newer one.
+    /// The latest time seen on the bucket's clock, and this member's time then. It is extrapolated,
+    /// because a full bucket stores nothing and so shows no newer time.
     bucket_clock: Option<(u64, Time)>,
-    /// A bucket that refuses deletions is asked less and less often: each time a base is read.
+    /// The earliest time of the next expiry. It backs off while the bucket refuses deletions,
+    /// because each attempt reads a whole base.
     expire_at: Time,
     expire_failures: u32,
     pub(super) events: Vec<Event>,
@@ -168,7 +171,7 @@ impl Tasks {
         Some(Task::Sample(next))
     }
 
-    /// A time that the bucket's clock has reached, also if this member's runs a tenth too fast.
+    /// A lower bound of the bucket's clock, even if this member's clock runs a tenth too fast.
     fn bucket_ms(&self, now: Time) -> u64 {
         let Some((ms, at)) = self.bucket_clock else { return 0 };
         ms.saturating_add(survey::millis(now.since(at) * 9 / 10))
@@ -274,7 +277,8 @@ impl Tasks {
 
     fn on_failed(&mut self, now: Time, settings: &Settings, task: &Task, fault: Fault) {
         self.events.push(Event::Failed { what: task.verb(), fault });
-        // Merges only add to a bucket from which nothing can be deleted.
+        // Drop the other tasks of this kind. If a deletion failed, drop merges too: they would only
+        // add objects to a bucket from which nothing can be deleted.
         let is_futile = |other: &Task| {
             if discriminant(other) == discriminant(task) {
                 return true;

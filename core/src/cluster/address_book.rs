@@ -1,4 +1,5 @@
-//! The URLs of other members, taken from the membership and from the greetings of peers.
+//! The URLs of other members, taken from the membership and from *greetings*: what a peer says
+//! about itself when it connects.
 //!
 //! ```text
 //!   membership, as applied here   a: http://a   b: http://b
@@ -7,9 +8,9 @@
 //!   routes                        a: http://a   b: http://b, http://b2   d: http://d
 //! ```
 //!
-//! The membership of a member that was away is outdated. Its leader may have joined or moved since,
-//! and can bring it up to date only if its answers arrive. So each member says where it is when it
-//! connects.
+//! A member that was down has an outdated membership. The leader may have joined or moved since,
+//! and can bring that member up to date only if the member's responses reach it. So each member
+//! sends its own URLs when it connects.
 //!
 //! Invariants
 //! - The membership's URLs come first, and no greeting replaces them.
@@ -24,7 +25,7 @@ use alloc::vec::Vec;
 
 use crate::ids::MemberId;
 
-/// Greetings that are kept. Beyond that, the oldest one of a non-member is forgotten.
+/// The most greetings that are kept. Beyond that, the oldest one of a non-member is forgotten.
 pub(crate) const GREETINGS_MAX: usize = 32;
 /// URLs that are kept of one greeting.
 const URLS_MAX: usize = 8;
@@ -36,7 +37,7 @@ const URL_BYTES_MAX: usize = 512;
 pub struct AddressBook {
     own: MemberId,
     own_urls: Vec<String>,
-    /// Whether the autopilot has set `own_urls`, so that the membership does not.
+    /// Whether `locate` has set `own_urls`. The membership then no longer overrides them.
     is_located: bool,
     members: BTreeMap<MemberId, Vec<String>>,
     removed: BTreeSet<MemberId>,
@@ -84,8 +85,9 @@ impl AddressBook {
         has_changed
     }
 
-    /// Notes where the autopilot has found a member. If that is this one, it greets with that URL
-    /// from now on. Returns whether routes or greetings may have changed.
+    /// Notes the URL at which the autopilot, which manages members under `--join`, has found
+    /// `member`. If that is this member, it greets with that URL from now on. Returns whether
+    /// routes or greetings may have changed.
     pub fn locate(&mut self, member: MemberId, url: String) -> bool {
         if member != self.own {
             return self.handle_greeting(member, &[url]);

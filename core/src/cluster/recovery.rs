@@ -1,4 +1,5 @@
-//! Makes a surviving member the only one, by entries that are added to its log while it is stopped.
+//! Recovers a cluster from one surviving member: makes it the only member, by appending entries to
+//! its log while it is stopped.
 //!
 //! ```text
 //! log     ... committed | uncommitted entries | new entries
@@ -7,8 +8,8 @@
 //! ```
 //!
 //! The lost quorum may have acknowledged entries that the survivor does not know to be committed.
-//! They are therefore kept; etcd discards them. It may also have served revisions that the survivor
-//! has never seen, so the survivor goes on beyond all of those.
+//! They are therefore kept; etcd discards them. The quorum may also have served revisions that the
+//! survivor has never seen, so the survivor raises its revision above all of those.
 //!
 //! See etcd v3.7.1 `server/etcdserver/bootstrap.go` (bootstrapConfigFromWAL)
 
@@ -32,16 +33,17 @@ use crate::view::View;
 /// Entries applied in one step.
 const ENTRIES_AT_ONCE: usize = 1_000;
 
-/// The revisions with which a recovered member goes on.
+/// The revision with which a recovered member continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Revisions {
-    /// Beyond all that its cluster can have served. Older ones count as compacted.
+    /// Above all that its cluster can have served. Older revisions count as compacted.
     Raised,
-    /// The same, and at least this one, which is beyond all that its backup shows.
+    /// Like `Raised`, but at least this revision, which is above all that the backup shows.
     RaisedTo(i64),
-    /// Like `Raised`, if it removes another member. So a forgotten flag drops no history.
+    /// Like `Raised` if another member is removed, else like `Kept`. So a flag that was left set by
+    /// mistake drops no history.
     RaisedUnlessAlone,
-    /// Its own.
+    /// The member's own revision.
     Kept,
 }
 
@@ -49,9 +51,9 @@ pub enum Revisions {
 pub struct Replay {
     /// Index and term of that entry.
     pub last: (LogIndex, Term),
-    /// The view of that state.
+    /// An immutable snapshot of that state.
     pub view: View,
-    /// The rows that the store lacks for it.
+    /// The rows that must be written to bring the store to that state.
     pub writes: Vec<Write>,
     origin: Origin,
 }
@@ -61,7 +63,7 @@ pub struct Replay {
 pub struct Additions {
     /// The new entries.
     pub entries: Vec<Entry>,
-    /// It commits the whole log.
+    /// The new hard state, which commits the whole log.
     pub hard_state: HardState,
     /// The members that they remove.
     pub removed: Vec<pb::Member>,
@@ -103,7 +105,8 @@ impl Replay {
         Ok(Self { last: (LogIndex(index), Term(term)), view, writes, origin: state.origin() })
     }
 
-    /// Plans the recovery at this time of day. `random` tells it from those of other members.
+    /// Plans the recovery. `now_ms` is the wall-clock time, and `random` distinguishes this
+    /// recovery from those of other members.
     ///
     /// # Errors
     /// The member was removed from its cluster.

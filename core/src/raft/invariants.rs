@@ -11,7 +11,7 @@ use crate::ids::{LogIndex, Term};
 use crate::invariants::require;
 use crate::storage::{Entry, HardState};
 
-/// The log as the batches so far leave it.
+/// The state of the log on disk once all earlier batches are written.
 #[derive(Clone, Copy)]
 pub(crate) struct WrittenLog {
     pub(crate) hard_state: HardState,

@@ -6,33 +6,34 @@
 //!                   <-- lag -->        <-- lag -->
 //! ```
 //!
-//! A leader applies and answers only what its own disk has too: with a slow disk it is slower than
-//! any of its followers would be. One late write says little; only when most of them are late for a
-//! while, another member should lead. The same holds for a disk that stalls while a quorum goes on.
-//! If all disks stall, nothing is committed and nothing lags, so the leader stays.
+//! A leader applies and answers an entry only once its own disk has it too. So with a slow disk, it
+//! is a slower leader than any of its followers would be. One late write means little: leadership
+//! is handed over only if most writes are late for a while, or if the disk stalls while a quorum
+//! makes progress. If all disks stall, nothing is committed and nothing lags, so the leader stays.
 //!
-//! After each handover this member backs off: for a while, a slow disk does not make it hand over
-//! again, and a stalled one only later.
+//! After each handover this member backs off: for a while it does not hand over for a slow disk,
+//! and waits longer before it hands over for a stalled one.
 
 use crate::ids::LogIndex;
 use crate::time::{Duration, Time};
 
-/// Divisor of the election timeout: a write that lags more than this behind a quorum is late.
+/// A write is late if it lags behind a quorum by this fraction (1/32) of the election timeout.
 const LATE_PART: u32 = 32;
-/// Divisor of the election timeout: the total lag at which another member should lead.
+/// Another member should lead once the total lag reaches this fraction (1/2) of the election
+/// timeout.
 const LAG_MAX_PART: u32 = 2;
-/// Divisor of that total. One late write adds at most this part, because a single pause is not a
-/// slow disk. A write in time subtracts as much.
+/// One late write adds at most this fraction (1/4) of the largest total lag, because a single pause
+/// is not a slow disk. A timely write subtracts as much.
 const SAMPLE_PART: u32 = 4;
-/// Election timeouts of the first back-off: when disks are slow in turns, leadership must not move
-/// each time.
+/// The length of the first back-off, in election timeouts. If the members' disks are slow one after
+/// the other, leadership must not move each time.
 const BACKOFF_ELECTIONS: u32 = 20;
 /// The back-off doubles if the last handover has not helped, up to this many election timeouts.
 const BACKOFF_ELECTIONS_MAX: u32 = 640;
-/// Divisor of the election timeout: the lag that shows a stall to be this disk's alone.
+/// A stall affects only this disk if it lags by this fraction (1/4) of the election timeout.
 const STALL_LAG_PART: u32 = 4;
-/// That lag during a back-off, in election timeouts. A stalled leader renews no leases, so it must
-/// not stay for long.
+/// The lag at which a stalled leader hands over during a back-off, in election timeouts. A stalled
+/// leader renews no leases, so it must not stay for long.
 const BACKOFF_STALL_ELECTIONS: u32 = 2;
 
 /// A leader's reaction to its stalled disk.
@@ -47,7 +48,7 @@ pub(crate) enum StallAction {
 #[derive(Debug)]
 pub(crate) struct OwnDiskLag {
     election_timeout: Duration,
-    /// The entry that a quorum has and this disk has not, and since when.
+    /// A committed entry that this disk does not have yet, and since when it has been committed.
     awaited: Option<(LogIndex, Time)>,
     /// Last entry durable here, as of the last call.
     persisted: LogIndex,
@@ -109,7 +110,8 @@ impl OwnDiskLag {
         Some(lag)
     }
 
-    /// Returns the step that is due if the disk of this leader `has_stalled`.
+    /// Returns the action that is due, if any. `has_stalled` says that this leader's disk has
+    /// stalled.
     pub(crate) fn poll_stall(&mut self, now: Time, has_stalled: bool) -> Option<StallAction> {
         let Some((_, since)) = self.awaited.filter(|_| has_stalled) else {
             self.steps_down_at = None;
@@ -131,7 +133,7 @@ impl OwnDiskLag {
     }
 
     fn begin_backoff(&mut self, now: Time) {
-        // The last handover has not helped if this member so soon leads and lags again.
+        // If this member leads and lags again this soon, the last handover has not helped.
         self.backoff = match now < self.backoff_until + self.backoff {
             true => (2 * self.backoff).min(BACKOFF_ELECTIONS_MAX * self.election_timeout),
             false => BACKOFF_ELECTIONS * self.election_timeout,

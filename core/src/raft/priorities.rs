@@ -5,9 +5,9 @@
 //! a time in which it has kept up with the log, and has reached all voters that the leader hears.
 //! Priorities never influence a vote.
 //!
-//! Each election prolongs all leases, so leadership must not move to and fro. The probation doubles
-//! for a member that keeps losing leadership, or fails to take it, until it outlasts any lease. The
-//! other members count that, because a member that crashes would forget it.
+//! Each election prolongs all leases, so leadership must not move back and forth. The probation
+//! doubles for a member that keeps losing leadership, or fails to take it, until it outlasts any
+//! lease. The other members count these failures, because a member that crashes would forget them.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::cmp::Reverse;
@@ -16,12 +16,12 @@ use super::hints::short_id;
 use crate::ids::{LogIndex, MemberId};
 use crate::time::{Duration, Time};
 
-/// Election timeouts for which a follower must have kept up.
+/// The length of a probation, in election timeouts.
 const PROBATION_ELECTIONS: u32 = 10;
 /// Doublings of the probation that a burst of failures can cause. Beyond that, a probation is no
 /// longer than the time for which the member has kept failing.
 const BURST_DOUBLINGS_MAX: u32 = 5;
-/// Probations for which a member must lead until its failures are forgotten.
+/// A member's failures are forgotten once it has led for this many probations.
 const STEADY_PROBATIONS: u32 = 6;
 
 /// A voter that answers this leader.
@@ -69,7 +69,8 @@ struct Failures {
 
 /// A leader's step towards a preferred successor.
 pub(crate) enum PriorityAction {
-    /// Append an empty entry: in an idle cluster, a member keeps up even if its disk hangs.
+    /// Append an empty entry. In an idle cluster, a member would seem to keep up even if its disk
+    /// hangs.
     TestDisk,
     HandOver(MemberId),
 }
@@ -109,7 +110,7 @@ impl Priorities {
 
     fn note_failure(&mut self, now: Time, member: MemberId) {
         let probation = self.probation();
-        // The first failure costs nothing.
+        // The first failure does not lengthen the probation.
         let Some(failures) = self.failures.get_mut(&member) else {
             self.failures.insert(member, Failures { since: now, probation });
             return;
@@ -120,8 +121,8 @@ impl Priorities {
 
     /// Notes who leads, or is about to.
     pub(crate) fn note_leader(&mut self, now: Time, member: MemberId, priority: i64) {
-        // Priorities never move leadership to a lower one, so in that case the former leader has
-        // failed.
+        // A handover for priority never goes to a lower priority, so in that case the former leader
+        // has failed.
         if let Some(former) = self.leader.take_if(|leader| leader.member != member)
             && former.priority > priority
         {
@@ -168,8 +169,8 @@ impl Priorities {
         self.followers.remove(&member);
     }
 
-    /// Returns the step of a leader that is not handing over. Its log ends at `last`, and `matched`
-    /// has the last entry of each follower that may lead.
+    /// Returns the next action of a leader that is not handing over. Its log ends at `last`.
+    /// `matched` returns a follower's match index, or `None` if that follower may not lead.
     pub(crate) fn on_tick(
         &mut self,
         now: Time,
@@ -238,12 +239,14 @@ impl Priorities {
         self.has_just_answered(now, best).then_some(best)
     }
 
-    /// Whether it has answered the last heartbeat. Writes wait for a handover that fails.
+    /// Whether `member` has answered the last heartbeat. That is required before a handover,
+    /// because writes are blocked until a failing handover times out.
     fn has_just_answered(&self, now: Time, member: MemberId) -> bool {
         now.since(self.followers[&member].heard_at) < self.tick * 3 / 2
     }
 
-    /// The fit follower with the highest priority. Of equals, it has been fit for longest.
+    /// The follower with the highest priority among those that keep up. Of equals, the one that has
+    /// kept up for longest.
     fn best(&self, now: Time) -> Option<MemberId> {
         self.followers
             .iter()

@@ -3,8 +3,8 @@
 //! A read barrier is Raft's ReadIndex: heartbeats confirm that the leader still leads.
 //!
 //! For each read barrier the raft crate asks every follower. A quorum is enough, at half the cost
-//! in a cluster of three. So all followers are asked once a tick; until the next, only those that
-//! answered first are asked, unless they are late.
+//! in a cluster of three. So all followers are asked once per tick. Until the next tick, only the
+//! *fastest*, those that answered first, are asked, unless their answers are late.
 //!
 //! ```text
 //!   tick -- barrier ----- barrier ---- barrier ....... late ----- barrier -- tick -- barrier
@@ -13,7 +13,7 @@
 //! ```
 //!
 //! Invariants
-//! - Heartbeats of the clock go to all followers: elections and activity checks work as usual.
+//! - The periodic heartbeats go to all followers, so elections and activity checks work as usual.
 //! - A heartbeat that is not sent could have been lost as well: only the latency depends on it.
 //! - While barriers are rarer than ticks, all followers are asked for each of them.
 
@@ -35,13 +35,13 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 pub(crate) struct ReadQuorum {
     /// The followers that answered first when all were asked; with the leader they are a quorum.
     fastest: Vec<MemberId>,
-    /// Time they have to answer.
+    /// How long the fastest have to answer before all followers are asked.
     timeout: Duration,
     /// Whether the next barrier asks all followers.
     must_ask_all: bool,
     /// The barrier for which all followers were asked, until a quorum has answered.
     round: Option<Round>,
-    /// Since when barriers wait and none is answered.
+    /// Since when barriers have been waiting without any of them being answered.
     waits_since: Option<Time>,
 }
 
@@ -54,8 +54,8 @@ struct Round {
 }
 
 impl ReadQuorum {
-    /// Starts over: this member does not lead, or the fastest may not be a quorum any more.
-    /// Returns whether barriers wait for the fastest alone.
+    /// Resets the choice, because this member does not lead or the fastest may no longer be a
+    /// quorum. Returns whether waiting barriers were sent only to the fastest.
     pub(crate) fn forget(&mut self) -> bool {
         let waits_for_fastest = self.poll_timeout().is_some();
         *self = Self::default();
@@ -67,8 +67,8 @@ impl ReadQuorum {
         self.must_ask_all = true;
     }
 
-    /// Asks all followers again if messages to one of the fastest are being lost. Returns
-    /// whether barriers wait for the fastest alone.
+    /// Forgets the fastest followers if `to`, which cannot be reached, is one of them. Returns
+    /// whether waiting barriers were sent only to the fastest.
     pub(crate) fn handle_unreachable(&mut self, to: MemberId) -> bool {
         if !self.fastest.contains(&to) {
             return false;
@@ -102,7 +102,7 @@ impl ReadQuorum {
         is_answer && self.round.as_ref().is_some_and(|round| round.context == message.context)
     }
 
-    /// Notes a voter's answer to that barrier.
+    /// Notes a voter's answer to the barrier for which all followers were asked.
     pub(crate) fn handle_answer(
         &mut self,
         now: Time,
@@ -143,7 +143,8 @@ impl ReadQuorum {
         is_late
     }
 
-    /// The replica wakes at `wake`, and `reads` barriers wait. `is_quorum` may decline to answer.
+    /// Panics if the state is inconsistent. `wake` is the caller's next timer, and `reads` the
+    /// number of waiting barriers. `is_quorum` returns `None` if it cannot tell.
     pub(crate) fn check_invariants(
         &self,
         wake: Time,

@@ -1,5 +1,9 @@
 //! Holds an election before the election timeout when the leader seems to have failed. The rules
 //! are in [`failover`](crate::raft::failover).
+//!
+//! A follower *watches* its leader, and *suspects* it if it is silent or refuses connections. Once
+//! a majority suspects, the followers *stand* for election in turn, and each *backs* one candidate
+//! per turn by answering its pre-vote.
 
 use core::cmp::Reverse;
 
@@ -13,7 +17,7 @@ use crate::raft::failover::{Failover, Rank, Voters};
 use crate::raft::hints::{encode_suspicion, parse_suspicion};
 
 impl Replica {
-    /// Looks at a message before raft does. Returns whether raft must not get it.
+    /// Inspects a message before Raft does. Returns whether the message must be withheld from Raft.
     pub(super) fn intercept_for_failover(
         &mut self,
         from: MemberId,
@@ -49,7 +53,7 @@ impl Replica {
             kind @ (MessageType::MsgPreVote | MessageType::MsgVote)
                 if term > own_term && (message.log_term, message.index) >= self.node.log_end() =>
             {
-                // A request for a vote has a majority of pre-votes behind it.
+                // A request for a real vote is always answered: its sender has won the pre-vote.
                 let may_answer = failover.back(now, from) || kind == MessageType::MsgVote;
                 // Raft ignores candidates for as long as it believes in a leader.
                 if may_answer {
@@ -76,15 +80,17 @@ impl Replica {
         }
     }
 
-    /// Whether every successor of that leader would extend leases enough for an early election.
-    /// A deposed etcd goes on renewing them, and a successor that runs etcd does not allow for it.
+    /// Whether every possible successor of `leader` would extend leases enough for an early
+    /// election. A deposed etcd leader goes on renewing leases, and a successor that runs etcd does
+    /// not account for that.
     fn may_replace_early(&self, leader: MemberId) -> bool {
         let is_other_voter = |member: &MemberId| *member != leader && self.node.is_voter(*member);
         !self.runs_etcd(leader) || !self.etcd_members.iter().any(is_other_voter)
     }
 
-    /// Ends the watch over a leader that runs etcd, because the list of such members changes. One
-    /// that has removed itself still renews leases, but its successor would no longer know of etcd.
+    /// Stops watching a leader that runs etcd, because the list of etcd members changes. Such a
+    /// leader that has removed itself still renews leases, but its successor would no longer know
+    /// that it ran etcd.
     pub(super) fn stop_watching_etcd_leader(&mut self) {
         if self.node.role().leader.is_some_and(|leader| self.runs_etcd(leader)) {
             self.failover.iter_mut().for_each(Failover::end_watch);
@@ -123,8 +129,8 @@ impl Replica {
         }
     }
 
-    /// Tells the state if the leader of `before` is lost to an election that a majority wants, and
-    /// that will therefore end in a moment.
+    /// Tells `State` if the leader of `before` was lost to an election that a majority wants, and
+    /// that will therefore end quickly.
     pub(super) fn announce_election(&mut self, before: Role) {
         let (Some(failover), role) = (&mut self.failover, self.role) else { return };
         let is_wanted = role.term > before.term || failover.backed(self.now).is_some();
@@ -135,7 +141,7 @@ impl Replica {
         }
     }
 
-    /// Tells the state if that election is over, or has failed.
+    /// Tells `State` when an announced election is over, or has timed out.
     pub(super) fn announce_election_end(&mut self) {
         let ends = &mut self.leadership.election_ends;
         if ends.take_if(|at| *at <= self.now || self.role.leader.is_some()).is_some() {

@@ -16,7 +16,8 @@ use crate::raft::hints::{UNFIT, UNWATCHED, short_id};
 use crate::raft::priorities::PriorityAction;
 
 impl Replica {
-    /// Whether a message is from a member to this one. Hints are read before raft checks that.
+    /// Whether a message comes from another member and is addressed to this one. Hints are read
+    /// before the raft crate checks that.
     pub(super) fn is_addressed(&self, from: MemberId, message: &raftpb::Message) -> bool {
         let own = self.leadership.own;
         (message.from, message.to) == (from.get(), own.get())
@@ -110,7 +111,7 @@ impl Replica {
         batches.pass(self.now, messages, |it| node.is_voter(it), |it| node.is_quorum_with(it))
     }
 
-    /// Sends all batches, because the leader or the members change.
+    /// Sends all appends that are held back for batching, because the leader or the members change.
     pub(super) fn end_batches(&mut self) {
         let held = self.batches.as_mut().map(AppendBatches::take_all);
         self.send_when_durable(held.unwrap_or_default());

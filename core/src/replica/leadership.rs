@@ -1,4 +1,5 @@
-//! Leadership as operators see it: why it moves, and who does not answer while nobody leads.
+//! Hands leadership over, detects a missing leader, and reports both to operators. To *note*
+//! something is to emit a `Note`, an event that the server can log.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -10,8 +11,8 @@ use crate::member::{Config, Note, ReplicaOutput};
 use crate::raft::own_disk_lag::StallAction;
 use crate::time::{Duration, Time};
 
-/// Election timeouts after which a missing leader is noted: most elections take less. In this time,
-/// every member that can be reached sends something.
+/// The number of election timeouts after which a missing leader is reported. Most elections take
+/// less, and within this time every reachable member sends something.
 pub(super) const ELECTIONS_MAX: u32 = 3;
 
 #[derive(Debug)]
@@ -21,11 +22,12 @@ pub(super) struct Leadership {
     /// The successor of this leader, and the reason for the transfer.
     pub(super) handover: Option<(MemberId, &'static str)>,
     pub(super) outage: Option<LeaderOutage>,
-    /// If the state was told that an election is under way: when that counts as failed.
+    /// If `State` was told that an election is under way: the time at which it counts as failed.
     pub(super) election_ends: Option<Time>,
     /// Ticks since the last message of the leader that this member follows.
     pub(super) silent_ticks: u32,
-    /// When each follower last answered this leader. One that only sends may not hear it.
+    /// When each follower last answered this leader. Other messages do not count, because a
+    /// follower that only sends may not hear the leader.
     pub(super) answered: BTreeMap<MemberId, Time>,
 }
 
@@ -53,7 +55,7 @@ impl Leadership {
 }
 
 impl Replica {
-    /// Hands leadership to `to`, or to the best active voter. Returns whether it began.
+    /// Hands leadership to `to`, or to the best active voter. Returns whether the transfer began.
     pub(super) fn hand_over(&mut self, to: Option<MemberId>, why: &'static str) -> bool {
         let is_chosen = to.is_none();
         let to = to.or_else(|| self.priorities.as_ref()?.successor(self.now));
@@ -156,7 +158,7 @@ impl Replica {
         if self.removal_grace.is_some() {
             self.node.forget_leader();
         }
-        // A member without data has notes of its own.
+        // A member without data reports its condition elsewhere.
         if !self.node.has_member(self.leadership.own) || self.node.awaits_data() {
             self.leadership.outage = None;
             return;
@@ -177,8 +179,9 @@ impl Replica {
         }
     }
 
-    /// Raft forgets a leader only at a campaign. A member that may not stand would name its leader
-    /// for ever, and so keep operators from a recovery.
+    /// Forgets a leader that has been silent for long. Raft does so only when it campaigns, so a
+    /// member that may not campaign would name its leader for ever, and keep operators from a
+    /// recovery.
     fn forget_silent_leader(&mut self) {
         let Role { leader, is_leader, .. } = self.node.role();
         let ticks = &mut self.leadership.silent_ticks;

@@ -16,7 +16,7 @@ use crate::member::{ReplicaOutput, ToState};
 use crate::storage::EntryKind;
 use crate::time::Time;
 
-/// An entry that waits for the next drain.
+/// A proposal that waits until the caller next takes the outputs, when all are proposed together.
 #[derive(Debug)]
 pub(super) struct Proposal {
     pub(super) id: RequestId,
@@ -24,7 +24,7 @@ pub(super) struct Proposal {
     pub(super) kind: EntryKind,
     pub(super) in_term: Term,
     pub(super) may_forward: bool,
-    /// When its call may fail. It must not enter the log from then on.
+    /// When the client's call may time out. The proposal must not enter the log from then on.
     pub(super) deadline: Option<Time>,
     /// Whether its caller has gone.
     pub(super) is_withdrawn: bool,
@@ -69,13 +69,15 @@ impl ForwardedProposals {
     }
 }
 
-/// Divisor of the election timeout: the shortest pause in which callers may have given up.
+/// A pause of this fraction (1/2) of the election timeout is long enough for clients to have given
+/// up.
 const PAUSE_PART: u32 = 2;
-/// Divisor of the heartbeat interval: a sync that takes longer may hang.
+/// A sync of the log that takes this fraction (1/10) of the heartbeat interval may be hanging.
 const SYNC_PART: u32 = 10;
 
 impl Replica {
-    /// Advances the clock, never backwards.
+    /// Advances the clock, never backwards. After a pause of the process, holds proposals for one
+    /// tick.
     pub(super) fn advance(&mut self, now: Time) {
         self.now = self.now.max(now);
         let has_paused = self.now.since(self.next_tick) >= self.election_timeout / PAUSE_PART;
@@ -92,8 +94,9 @@ impl Replica {
         self.node.is_handing_over() || self.now < self.proposes_from || self.waits_for_sync()
     }
 
-    /// A member answers a write only when its own disk has it. If that disk hangs, the write would
-    /// happen and yet time out, and a client that repeats it would write twice.
+    /// Whether a sync of the log may be hanging, so that proposals must wait. A member answers a
+    /// write only when its own disk has it. If that disk hangs, the write would take effect and yet
+    /// time out, and a client that repeats it would write twice.
     fn waits_for_sync(&self) -> bool {
         let since = self.unsynced.waits_since().filter(|_| self.leader_clock.is_some());
         since
@@ -106,7 +109,8 @@ impl Replica {
         }
     }
 
-    /// An expired proposal needs no report, because its call times out by itself.
+    /// Drops the proposals whose deadline has passed. They need no report, because their calls time
+    /// out anyway.
     pub(super) fn expire_proposals(&mut self) {
         self.proposals.retain(|p| p.deadline.is_none_or(|deadline| self.now < deadline));
     }
@@ -124,8 +128,8 @@ impl Replica {
         }
         self.expire_proposals();
         let role = self.node.role();
-        // The state repeats a proposal once it knows that its term has ended without it. If the
-        // first copy could enter the log in another term, it might be applied twice.
+        // `State` repeats a proposal once its term has ended without it. If the first copy could
+        // enter the log in another term, the proposal might be applied twice.
         let may_go = |p: &Proposal| {
             p.in_term == role.term && (p.may_forward || role.is_leader) && !p.is_withdrawn
         };

@@ -1,4 +1,5 @@
-//! Queries that only the leader can answer, forwarded to it for a client.
+//! Tracks the queries that only the leader can answer, such as lease renewals, while this member
+//! forwards them for a client. A `Token` identifies the client's call.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -35,8 +36,9 @@ pub(crate) struct LeaderQueries {
 }
 
 impl LeaderQueries {
-    /// Creates an empty set. Ids depend on the member and its boot, so that an answer meant for
-    /// another member or an earlier run matches no query.
+    /// Creates an empty set. IDs depend on the member and on its boot number, which differs for
+    /// each start, so that an answer meant for another member or an earlier process matches no
+    /// query.
     pub(crate) fn new(config: &Config) -> Self {
         // The highest bit is clear, so that counting never overflows.
         let last_id = mix(mix(config.member.get()) ^ config.boot) >> 1;
@@ -111,7 +113,8 @@ impl LeaderQueries {
         self.asked.len()
     }
 
-    /// `may_ask` is whether another member leads. `visit` gets each query.
+    /// Panics if the queries are inconsistent. `may_ask` says that another member leads. `visit` is
+    /// called for each query.
     pub(crate) fn check_invariants(
         &self,
         timer: Timer,

@@ -1,5 +1,8 @@
 //! Polls a changing set of URLs, and keeps the newest reply from each. Each URL is polled on its
 //! own schedule, so a dead machine delays no other.
+//!
+//! A machine replies with its *profile*, a description of itself. A URL has one reply for each
+//! address that its host name resolves to.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -12,13 +15,13 @@ use crate::time::{Duration, Time};
 
 /// Most URLs that are asked.
 const URLS_MAX: usize = 96;
-/// Most replies that are kept of one URL. One more stands for the rest.
+/// The most replies that are kept for one URL. A single failure is added in place of the rest.
 const REPLIES_MAX: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Contacts {
     contacts: BTreeMap<String, Contact>,
-    /// The URLs with an open question, each with whether its replies will count.
+    /// The URLs with a request in flight, each with whether its replies are still wanted.
     asked: BTreeMap<String, bool>,
 }
 
@@ -59,7 +62,8 @@ impl Contacts {
         due
     }
 
-    /// Returns the time of the question, if the replies count.
+    /// Stores the replies from `url`, and returns when they were requested. `None` if they are no
+    /// longer wanted.
     pub(super) fn handle_replies(&mut self, url: &str, mut replies: Vec<Reply>) -> Option<Time> {
         let counts = self.asked.remove(url)?;
         if !counts {

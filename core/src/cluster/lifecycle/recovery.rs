@@ -4,9 +4,10 @@
 //!   the peers' evidence allows it? -> the backup is no newer? -> all that answer promise -> Accept
 //! ```
 //!
-//! A member promises one recovery at a time, and all ask in the order of the IDs. So of two members
-//! that reach each other, only one is recovered. [`recovery`](crate::recovery) has the entries that
-//! the member then adds to its log.
+//! *Evidence* is what a peer reports about its data. A *promise* is a member's agreement to the
+//! recovery of one particular member. A member gives one promise at a time, and all ask in the
+//! order of the member IDs. So of two members that reach each other, only one is recovered.
+//! [`recovery`](crate::recovery) has the entries that the member then adds to its log.
 
 use alloc::collections::VecDeque;
 use alloc::format;
@@ -29,11 +30,11 @@ pub struct Attempt {
     force: Force,
     is_backup_unchecked: bool,
     revisions: Revisions,
-    /// The peer URLs that are still to be asked, with `None` for this member's own promise.
+    /// The peer URLs still to be asked for a promise. `None` stands for this member itself.
     unasked: Option<VecDeque<Option<String>>>,
 }
 
-/// The next thing that the shell must do.
+/// The next thing that the caller, which does the I/O, must do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// List the backup, and give the result to [`Attempt::check_backup`].
@@ -48,16 +49,16 @@ pub enum Step {
 /// The reason why a member is not recovered, with its remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Machines that start or answer may change it.
+    /// The refusal may end when more machines start or answer.
     ForNow(String),
     /// The operator must decide.
     Final(String),
-    /// The same, because a restore keeps more writes.
+    /// The operator must decide, because a restore from the backup keeps more writes.
     BackupIsNewer(String),
 }
 
 impl Attempt {
-    /// Begins at a member that `has_backup` if it has `--backup-url`.
+    /// Begins an attempt. `has_backup` says that the member has `--backup-url`.
     pub fn new(force: Force, has_backup: bool) -> Self {
         Self { force, is_backup_unchecked: has_backup, revisions: Revisions::Raised, unasked: None }
     }
@@ -84,8 +85,9 @@ impl Attempt {
         Ok(Step::Accept(self.revisions))
     }
 
-    /// Compares the backup with a member that has this timeline, revision and owner, at this time
-    /// of day. A forced attempt only learns from it which revisions were used.
+    /// Checks that the backup has no writes that this member lacks. `timeline` identifies the
+    /// member's history in the backup, and `owner` its cluster's secret and addresses. A forced
+    /// attempt only learns from the backup which revisions were used.
     ///
     /// # Errors
     /// A restore may keep more writes.
@@ -127,7 +129,7 @@ impl Lifecycle {
         running.autopilot.check_recovery(now, force)
     }
 
-    /// Agrees that this member of the cluster is the only one to be recovered for a while.
+    /// Promises that, for a while, only `member` may be recovered.
     ///
     /// # Errors
     /// Another member has that promise.

@@ -11,15 +11,15 @@ use crate::config::Peer;
 use crate::ids::{ClusterId, MemberId};
 use crate::membership::has_served;
 
-/// One URL of a peer, and what came of the question to it.
+/// One URL of a peer, and the outcome of the request to it.
 #[derive(Debug)]
 pub(super) struct Target {
     pub(super) member: MemberId,
     pub(super) url: String,
-    /// Its name, if the asker has it in a list; other peers have only greeted.
+    /// The peer's name, if it is in this member's list; `None` for a peer that has only greeted.
     name: Option<String>,
     outcome: Option<Result<Answer, String>>,
-    /// Whether it has said that its directory replaces a lost one.
+    /// Whether the peer has said that its data directory replaces a lost one.
     is_replacement: bool,
 }
 
@@ -56,7 +56,8 @@ impl Survey {
     pub(super) fn begin(&mut self, own: MemberId, listed: &[Peer]) -> &[Target] {
         self.has_news = false;
         self.targets.clear();
-        // A peer knows its ID better than a list does.
+        // Greetings come first, because the ID that a peer states is more reliable than a listed
+        // one.
         let greeted = self.greetings.iter().map(|it| (it.from, &it.peer_urls));
         let all = greeted.chain(listed.iter().map(|peer| (peer.id, &peer.peer_urls)));
         for (member, urls) in all.filter(|(member, _)| *member != own) {
@@ -85,14 +86,16 @@ impl Survey {
         Some(target.member)
     }
 
-    /// That peer may never list members before an election, so it does not count as silent.
+    /// Notes that `peer` has a new data directory. It may be unable to list any members before an
+    /// election, so it does not count as silent.
     pub(super) fn note_replaced_peer(&mut self, peer: MemberId) {
         for target in &mut self.targets {
             target.is_replacement |= target.member == peer;
         }
     }
 
-    /// The asker `own` keeps conclusions about the peers `known`.
+    /// Panics if the round is inconsistent. `known` has the peers about which the caller, member
+    /// `own`, keeps results.
     pub(super) fn check_invariants(
         &self,
         own: MemberId,
@@ -154,7 +157,7 @@ impl Survey {
         self.listed_without_answer(|_| true).next().is_none()
     }
 
-    /// The listed peers that told nothing about that cluster, as in `--initial-cluster`.
+    /// The listed peers that told nothing about `cluster`, in the format of `--initial-cluster`.
     pub(super) fn silent(&self, cluster: ClusterId) -> Vec<String> {
         let describe = |it: &Target| {
             let why = match &it.outcome {
@@ -164,15 +167,17 @@ impl Survey {
             };
             format!("{}={}{why}", it.name.as_deref().unwrap_or_default(), it.url)
         };
-        // An empty list may be that of a member which is about to apply its log again. But beside
-        // restored members that have had no leader, it is that of one which joins them.
+        // An empty member list normally tells nothing, because the peer may be about to apply its
+        // log again. But if restored members have had no leader yet, it comes from a peer that is
+        // joining them.
         let is_restored = |it: &Answer| it.history().is_restored() && !it.has_begun();
         let may_be_empty = self.answers().any(|(_, it)| it.cluster == cluster && is_restored(it));
         let tells = |it: &Answer| it.cluster == cluster && (may_be_empty || !it.members.is_empty());
         self.listed_without_answer(tells).filter(|it| !it.is_replacement).map(describe).collect()
     }
 
-    /// Whether that member has served, as its cluster knows; `None` if it cannot tell yet.
+    /// Whether `member` has run in `cluster` before, according to the answers; `None` if they
+    /// cannot tell yet.
     pub(super) fn has_served(&self, cluster: ClusterId, member: MemberId) -> Option<bool> {
         let answers = self.answers().filter(|(_, answer)| answer.cluster == cluster);
         let members = answers.flat_map(|(_, answer)| &answer.members);
