@@ -1,4 +1,4 @@
-//! Requests, answers and watch messages in words: `put k=v, lease 7`, `revision 12`.
+//! Describes requests, responses and watch messages as text: `put k=v, lease 7`, `revision 12`.
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -10,7 +10,7 @@ use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::{Call, Reply};
 
-/// How much to say.
+/// How much detail a description has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Detail {
     /// Maximum number of characters of a key or value.
@@ -27,7 +27,7 @@ impl Detail {
     /// Everything except the middle of long values.
     pub const FULL: Self = Self { text_max: 400, items_max: 1_000, is_full: true };
 
-    /// Joins the words of all items, or of the first ones.
+    /// Joins the descriptions of the first `items_max` items, and counts the rest.
     fn list<T>(self, items: &[T], word: impl Fn(&T) -> String) -> String {
         let mut words: Vec<String> = items.iter().take(self.items_max).map(word).collect();
         if let Some(more) = items.len().checked_sub(self.items_max).filter(|more| *more > 0) {
@@ -293,8 +293,8 @@ impl Detail {
         }
     }
 
-    /// One operation that a transaction has executed, and its response. The path has its place,
-    /// after the places of the transactions that it is nested in.
+    /// Describes one operation that a transaction has executed, and its response. `path` has the
+    /// operation's position at each level of nesting, from the outermost one.
     pub(crate) fn txn_part(
         self,
         txn: &pb::TxnRequest,

@@ -1,4 +1,5 @@
-//! Histories as JSON lines.
+//! Writes and reads histories (the recorded calls and watch messages of clients) as JSON lines.
+//! Protobuf messages are stored in hex.
 
 use std::fmt;
 use std::io::{self, BufRead, Write};

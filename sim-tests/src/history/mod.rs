@@ -146,8 +146,9 @@ pub struct History {
 }
 
 impl History {
-    /// Prepares a history whose log goes on: forgets the answers about leases after the last call
-    /// that is in the log, because later entries may explain them.
+    /// Prepares a history whose log is incomplete, because the run ended early. Answers about
+    /// leases that came after the last logged call become `Unknown`: they may depend on entries
+    /// that are not in the log yet.
     pub(crate) fn forget_last_lease_answers(&mut self) {
         let Truth::Log(log) = &self.truth else { return };
         let last = log.iter().rev().find_map(|entry| entry.operation);

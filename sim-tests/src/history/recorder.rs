@@ -1,4 +1,5 @@
-//! Records a simulated run as a history.
+//! Records a simulated run as a history: the clients' calls and watch messages, and the committed
+//! entries that the alarms and permissions allowed.
 
 use std::collections::BTreeMap;
 
@@ -21,11 +22,12 @@ use super::{Call, History, Logged, Operation, Outcome, Reply, Traffic, Truth, Wa
 #[derive(Default)]
 pub struct Recorder {
     operations: BTreeMap<CallId, Operation>,
+    /// The call behind each request ID.
     proposed: BTreeMap<u64, CallId>,
     log: Vec<Logged>,
     /// Index of each entry of `log`, and the time of its commit.
     commits: Vec<(u64, Time)>,
-    /// The newest committed entry seen.
+    /// The index of the newest committed entry seen.
     committed: u64,
     entry_check: Judged,
     /// Users and roles after each entry that changed them.
@@ -44,14 +46,16 @@ impl Observer for Recorder {
                     observe::Operation::Request(request) => Call::of(request.clone()),
                 };
                 if let Some(made) = call_made {
-                    self.operations.insert(*call, begin(at, *call, client.0, *member, made));
+                    self.operations
+                        .insert(*call, new_operation(at, *call, client.0, *member, made));
                 }
             }
             Observation::Returned { call, outcome, .. } => {
                 if let Some(operation) = self.operations.get_mut(call) {
                     operation.returned = Some(at.0);
                     operation.outcome = from_observed(outcome);
-                    // The model allows what members refuse for etcd's sake.
+                    // In a cluster with etcd, members refuse such a transaction because it would
+                    // harm etcd. The model allows it, so the refusal is not checked.
                     if self.has_met_etcd
                         && operation.outcome == Outcome::Refused(Refusal::DuplicateKey)
                         && matches!(&operation.call, Call::Txn(txn) if puts_into_open_deletion(txn))
@@ -149,7 +153,13 @@ impl Recorder {
     }
 }
 
-const fn begin(at: Time, id: CallId, client: u32, member: MemberId, call: Call) -> Operation {
+const fn new_operation(
+    at: Time,
+    id: CallId,
+    client: u32,
+    member: MemberId,
+    call: Call,
+) -> Operation {
     Operation {
         id: id.0,
         client: client as u64,

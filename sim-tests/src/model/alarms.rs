@@ -1,5 +1,5 @@
-//! Model of alarms: requests raise and clear them, and while one is raised, all members refuse what
-//! it forbids.
+//! Reference model of alarms. Requests raise and clear them, and while an alarm is raised, all
+//! members refuse the requests that it forbids.
 //!
 //! Reference: etcd v3.7.1 `server/etcdserver/apply/` (applierV3Capped, applierV3Corrupt)
 
@@ -28,7 +28,7 @@ impl Alarms {
         self.0.iter().any(|(raised, _)| *raised == kind as i32)
     }
 
-    /// The raised alarms, as answers have them.
+    /// The raised alarms, in the form in which responses list them.
     pub(crate) fn list(&self) -> Vec<pb::AlarmMember> {
         self.0.iter().map(|&(alarm, member_id)| pb::AlarmMember { member_id, alarm }).collect()
     }

@@ -47,7 +47,7 @@ pub struct Auth {
     users: BTreeMap<String, BTreeSet<String>>,
     /// The permissions of each role.
     roles: BTreeMap<String, Vec<Permission>>,
-    /// The rules by which the cluster applies entries.
+    /// The version of the rules by which the cluster applies entries. Some results depend on it.
     rules: ApplyRules,
 }
 
@@ -60,13 +60,13 @@ impl Default for Auth {
 }
 
 impl Auth {
-    /// Nobody, in a cluster that applies entries by these rules.
+    /// A state without users and roles, in a cluster that applies entries by these rules.
     pub fn with_rules(rules: impl Into<ApplyRules>) -> Self {
         let rules = rules.into();
         Self { rules, ..Self::default() }
     }
 
-    /// Reads a member's store. `rules` hold if it names none.
+    /// Reads a member's store. `rules` are used if the store records none.
     pub(super) fn load(store: &Rows, rules: ApplyRules) -> Result<Self, StorageFault> {
         let row = |name: &str| store.get(Table::Auth, name.as_bytes());
         let revision = row("authRevision")?.and_then(|bytes| bytes[..].try_into().ok());
@@ -85,10 +85,11 @@ impl Auth {
 
     /// Whether a store has these users and roles.
     pub(crate) fn is_in(&self, store: &Rows) -> bool {
-        let mut due = self.clone();
-        // A store has them in this order, and the model in that of their grants.
-        due.roles.values_mut().for_each(|held| held.sort_by(|a, b| a.key.cmp(&b.key)));
-        Self::load(store, self.rules).is_ok_and(|it| Self { rules: self.rules, ..it } == due)
+        let mut expected = self.clone();
+        // A store sorts a role's permissions by key, whereas the model keeps the order of their
+        // grants.
+        expected.roles.values_mut().for_each(|held| held.sort_by(|a, b| a.key.cmp(&b.key)));
+        Self::load(store, self.rules).is_ok_and(|it| Self { rules: self.rules, ..it } == expected)
     }
 
     /// Checks a member's answers about users, roles and the status against this state.
@@ -99,8 +100,8 @@ impl Auth {
         equal("the list of users", store.user_names(), self.users.keys().cloned().collect())?;
         equal("the list of roles", store.role_names(), self.roles.keys().cloned().collect())?;
         for (user, held) in &self.users {
-            let due = Ok(held.iter().cloned().collect());
-            equal(&format!("the list of {user}'s roles"), store.roles_of(user), due)?;
+            let expected = Ok(held.iter().cloned().collect());
+            equal(&format!("the list of {user}'s roles"), store.roles_of(user), expected)?;
             let who = AuthInfo { user: user.as_str().into(), revision: self.revision };
             let sees_all = !self.is_enabled || held.contains(ROOT);
             let roles = self.roles.keys().map(|it| {
@@ -109,17 +110,19 @@ impl Auth {
             let users = self.users.keys();
             let users = users
                 .map(|it| (it, store.check_user_seen(&who, it).is_ok(), sees_all || it == user));
-            if let Some((name, sees, due)) = roles.chain(users).find(|(_, sees, due)| sees != due) {
-                return equal(&format!("{user}'s right to see {name}"), sees, due);
+            if let Some((name, sees, expected)) =
+                roles.chain(users).find(|(_, sees, expected)| sees != expected)
+            {
+                return equal(&format!("{user}'s right to see {name}"), sees, expected);
             }
         }
         for (role, held) in self.roles.iter().filter(|(role, _)| *role != ROOT) {
-            let mut due = held.clone();
-            due.sort_by(|a, b| a.key.cmp(&b.key));
+            let mut expected = held.clone();
+            expected.sort_by(|a, b| a.key.cmp(&b.key));
             equal(
                 &format!("the list of {role}'s permissions"),
                 store.permissions_of(role),
-                Ok(due),
+                Ok(expected),
             )?;
         }
         Ok(())
@@ -128,7 +131,7 @@ impl Auth {
     /// The state after a request; `None` if the request does not concern auth.
     pub fn change(&self, request: &InternalRaftRequest) -> Option<Result<Self, Refusal>> {
         if request.put.is_some() || request.txn.is_some() {
-            // Most entries; they need no copy of all users.
+            // Most entries are puts or transactions. Returning early avoids a copy of all users.
             return None;
         }
         if let Err(refusal) = self.check_change(request) {
@@ -195,9 +198,9 @@ impl Auth {
             self.users.values_mut().for_each(|held| held.retain(|role| *role != delete.role));
             self.roles.remove(&delete.role).map(|_| true).ok_or(Refusal::RoleNotFound)
         } else if let Some(grant) = &request.auth_role_grant_permission {
-            self.permit(grant)
+            self.grant_permission(grant)
         } else if let Some(revoke) = &request.auth_role_revoke_permission {
-            self.forbid(revoke)
+            self.revoke_permission(revoke)
         } else if let Some(set) = &request.cluster_version_set {
             let rules = ApplyRules::from_number(set.apply_rules);
             self.rules = rules.filter(|rules| *rules > ApplyRules::First).unwrap_or(self.rules);
@@ -224,20 +227,26 @@ impl Auth {
         Ok(held.insert(role.to_owned()))
     }
 
-    fn permit(&mut self, grant: &pb::AuthRoleGrantPermissionRequest) -> Result<bool, Refusal> {
+    fn grant_permission(
+        &mut self,
+        grant: &pb::AuthRoleGrantPermissionRequest,
+    ) -> Result<bool, Refusal> {
         let perm = grant.perm.as_ref().ok_or(Refusal::PermissionNotGiven)?;
         let permitted = self.roles.get_mut(&grant.name).ok_or(Refusal::RoleNotFound)?;
         let mut from_key = permitted.iter_mut().filter(|one| one.key == perm.key);
-        // etcd finds only the first permission from that key.
-        let seen = if self.rules < ApplyRules::Etcd { usize::MAX } else { 1 };
-        match from_key.by_ref().take(seen).find(|one| one.range_end == perm.range_end) {
+        // etcd looks only at the first permission that starts with this key.
+        let searched_max = if self.rules < ApplyRules::Etcd { usize::MAX } else { 1 };
+        match from_key.by_ref().take(searched_max).find(|one| one.range_end == perm.range_end) {
             Some(known) => known.perm_type = perm.perm_type,
             None => permitted.push(perm.clone()),
         }
         Ok(true)
     }
 
-    fn forbid(&mut self, revoke: &pb::AuthRoleRevokePermissionRequest) -> Result<bool, Refusal> {
+    fn revoke_permission(
+        &mut self,
+        revoke: &pb::AuthRoleRevokePermissionRequest,
+    ) -> Result<bool, Refusal> {
         let permitted = self.roles.get_mut(&revoke.role).ok_or(Refusal::RoleNotFound)?;
         let before = permitted.len();
         permitted.retain(|one| one.key != revoke.key || one.range_end != revoke.range_end);
@@ -287,25 +296,26 @@ impl Auth {
             return Err(Refusal::AuthOldRevision);
         }
         let held = self.users.get(&who.user).ok_or(Refusal::PermissionDenied)?;
-        let is_permitted = held.contains(ROOT) || self.reaches(held, key, end, kind);
+        let is_permitted = held.contains(ROOT) || self.roles_cover(held, key, end, kind);
         is_permitted.then_some(()).ok_or(Refusal::PermissionDenied)
     }
 
-    /// Walks from the first key to the end of the range, along the user's permissions.
-    fn reaches(&self, held: &BTreeSet<String>, key: &Bytes, end: &Bytes, kind: Type) -> bool {
-        let is_of = |one: &&Permission| {
+    /// Whether the roles in `held` permit the whole range. Walks from the first key to the end of
+    /// the range, each time to the farthest end of a permission that covers the current key.
+    fn roles_cover(&self, held: &BTreeSet<String>, key: &Bytes, end: &Bytes, kind: Type) -> bool {
+        let is_of_kind = |one: &&Permission| {
             one.perm_type == kind as i32 || one.perm_type == Type::Readwrite as i32
         };
         let permitted = held.iter().filter_map(|role| self.roles.get(role)).flatten();
-        let permitted: Vec<&Permission> = permitted.filter(is_of).collect();
+        let permitted: Vec<&Permission> = permitted.filter(is_of_kind).collect();
         let goal = end_of(key, end);
         let mut at = key.clone();
         loop {
-            let carries = |one: &&Permission| {
-                let is_behind = end_of(&one.key, &one.range_end).is_none_or(|end| at < end);
-                one.key <= at && is_behind
+            let covers_current = |one: &&Permission| {
+                let ends_after = end_of(&one.key, &one.range_end).is_none_or(|end| at < end);
+                one.key <= at && ends_after
             };
-            let ends = permitted.iter().copied().filter(carries);
+            let ends = permitted.iter().copied().filter(covers_current);
             let ends: Vec<_> = ends.map(|one| end_of(&one.key, &one.range_end)).collect();
             let Some(farthest) = ends.iter().flatten().max() else {
                 // No permission covers this key, or one without an end does.
@@ -329,15 +339,15 @@ impl Auth {
         if request.cluster_version_set.is_none() && self.change(request).is_some() {
             return self.check_root(who);
         }
-        let by = PermissionCheck { auth: self, who, lease_keys };
+        let checker = PermissionCheck { auth: self, who, lease_keys };
         if let Some(put) = &request.put {
-            by.check_put(put)
+            checker.check_put(put)
         } else if let Some(delete) = &request.delete_range {
-            by.check_delete(delete)
+            checker.check_delete(delete)
         } else if let Some(txn) = &request.txn {
-            by.check_txn(txn)
+            checker.check_txn(txn)
         } else if let Some(revoke) = &request.lease_revoke {
-            by.check_lease(revoke.id)
+            checker.check_lease(revoke.id)
         } else {
             Ok(())
         }

@@ -1,4 +1,4 @@
-//! Checks that do not depend on the state.
+//! The reference model's validation of requests: the checks that do not depend on the state.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +48,7 @@ fn check_put(put: &pb::PutRequest) -> Result<(), Refusal> {
 }
 
 /// Whether some level of a transaction has too many operations. Quorate counts them before it
-/// decodes anything, so it may give that refusal for a request that has other faults, too.
+/// decodes anything, so it may give this refusal even if the request has other errors too.
 pub(crate) fn has_too_many_ops(txn: &pb::TxnRequest, budget: usize) -> bool {
     let Some(rest) = budget.checked_sub(width(txn)) else { return true };
     txn.success.iter().chain(&txn.failure).any(
@@ -56,6 +56,7 @@ pub(crate) fn has_too_many_ops(txn: &pb::TxnRequest, budget: usize) -> bool {
     )
 }
 
+/// The part of the operation limit that one level uses up. Nested transactions get the rest.
 fn width(txn: &pb::TxnRequest) -> usize {
     txn.compare.len().max(txn.success.len()).max(txn.failure.len())
 }
@@ -79,7 +80,7 @@ fn check_txn(txn: &pb::TxnRequest, budget: usize) -> Result<(), Refusal> {
 
 /// Returns a key that one branch of a transaction may write twice, which is forbidden.
 pub fn key_written_twice(txn: &pb::TxnRequest) -> Option<Bytes> {
-    touched(&txn.success).and_then(|_| touched(&txn.failure)).err()
+    write_set(&txn.success).and_then(|_| write_set(&txn.failure)).err()
 }
 
 /// Keys and ranges that a branch of a transaction may write.
@@ -98,18 +99,18 @@ impl WriteSet {
         })
     }
 
-    fn put(&mut self, key: &Bytes, is_harmless: bool) -> Result<(), Bytes> {
+    fn put(&mut self, key: &Bytes, may_repeat: bool) -> Result<(), Bytes> {
         let is_new = self.puts.insert(key.clone());
-        if self.is_deleted(key) || !(is_new || is_harmless) {
+        if self.is_deleted(key) || !(is_new || may_repeat) {
             return Err(key.clone());
         }
         Ok(())
     }
 }
 
-/// The keys that a branch writes, or one that it writes twice. Deletes of nested
-/// transactions count only against later operations, as in etcd.
-fn touched(branch: &[pb::RequestOp]) -> Result<WriteSet, Bytes> {
+/// Returns the keys that a branch writes, or as an error a key that it writes twice. Deletes of
+/// nested transactions count only against later operations, as in etcd.
+fn write_set(branch: &[pb::RequestOp]) -> Result<WriteSet, Bytes> {
     let mut all = WriteSet::default();
     for op in branch {
         if let Some(Request::RequestDeleteRange(delete)) = &op.request {
@@ -118,11 +119,12 @@ fn touched(branch: &[pb::RequestOp]) -> Result<WriteSet, Bytes> {
     }
     for op in branch {
         let Some(Request::RequestTxn(nested)) = &op.request else { continue };
-        let success = touched(&nested.success)?;
-        let failure = touched(&nested.failure)?;
+        let success = write_set(&nested.success)?;
+        let failure = write_set(&nested.failure)?;
         for key in &success.puts {
             all.put(key, false)?;
         }
+        // Only one branch of a nested transaction runs, so both may put the same key.
         for key in &failure.puts {
             all.put(key, success.puts.contains(key))?;
         }
@@ -149,19 +151,19 @@ pub(crate) fn puts_into_open_deletion(txn: &pb::TxnRequest) -> bool {
             other => other.iter().collect(),
         }
     }
-    let meet = |a: &Op, b: &Op| {
+    let deletes_put_key = |a: &Op, b: &Op| {
         matches!((a, b), (Op::RequestDeleteRange(all), Op::RequestPut(put))
             if *all.range_end == [0] && all.key <= put.key)
     };
     [&txn.success, &txn.failure].into_iter().any(|branch| {
         let ops: Vec<_> = branch.iter().map(flat).collect();
         let mut pairs = (0..ops.len()).flat_map(|a| (0..ops.len()).map(move |b| (a, b)));
-        let is_inside = |op: &pb::RequestOp| {
+        let has_nested_conflict = |op: &pb::RequestOp| {
             matches!(&op.request, Some(Op::RequestTxn(txn)) if puts_into_open_deletion(txn))
         };
-        let is_met = |(a, b): (usize, usize)| {
-            a != b && ops[a].iter().any(|a| ops[b].iter().any(|b| meet(a, b)))
+        let conflicts = |(a, b): (usize, usize)| {
+            a != b && ops[a].iter().any(|a| ops[b].iter().any(|b| deletes_put_key(a, b)))
         };
-        pairs.any(is_met) || branch.iter().any(is_inside)
+        pairs.any(conflicts) || branch.iter().any(has_nested_conflict)
     })
 }

@@ -1,4 +1,4 @@
-//! Checks alarms and permissions of log entries before they are applied.
+//! Decides, in the reference model, whether alarms and permissions allow each committed entry.
 
 use quorate_core::error::{Refusal, StorageFault};
 use quorate_core::member::ApplyRules;
@@ -11,24 +11,25 @@ use super::grants::Grants;
 use super::{Model, Settings};
 use crate::history::Call;
 
-/// Alarms, permissions and keys after the entries so far. Until authentication is enabled, requests
-/// are only stored: most runs never need the keys.
+/// Alarms, permissions and keys after the entries so far. Permission checks need the keys of
+/// leases, but most runs never enable authentication. Until it is enabled, the calls are therefore
+/// only stored, and the model of the keys is not built.
 #[derive(Debug, Default)]
 pub struct Judged {
     alarms: Alarms,
     auth: Auth,
     grants: Grants,
-    before: Vec<Call>,
+    deferred_calls: Vec<Call>,
     keys: Option<Model>,
 }
 
 impl Judged {
-    /// Nothing yet, in a cluster that applies entries by these rules.
+    /// An empty state, in a cluster that applies entries by these rules.
     pub fn with_rules(rules: impl Into<ApplyRules>) -> Self {
         Self { auth: Auth::with_rules(rules), ..Self::default() }
     }
 
-    /// Reads a member's store, whose keys are `keys`. `rules` hold if it names none.
+    /// Reads a member's store, whose keys are `keys`. `rules` are used if the store records none.
     pub fn load(
         store: &Rows,
         keys: Model,
@@ -37,7 +38,7 @@ impl Judged {
         let alarms = Alarms::load(store);
         let auth = Auth::load(store, rules.into())?;
         let grants = Grants::load(store)?;
-        Ok(Self { alarms, auth, grants, before: Vec::new(), keys: Some(keys) })
+        Ok(Self { alarms, auth, grants, deferred_calls: Vec::new(), keys: Some(keys) })
     }
 
     /// The current users and permissions.
@@ -55,8 +56,8 @@ impl Judged {
         &self.alarms
     }
 
-    /// Like [`Self::take`], for the request in `entry`. Removes from it what was meant for earlier
-    /// leases with the same IDs.
+    /// Like [`Self::take`], for the request in `entry`. First removes from the request any revoke
+    /// or checkpoint that was meant for an earlier lease with the same ID.
     pub fn take_entry(
         &mut self,
         entry: &Entry,
@@ -87,7 +88,7 @@ impl Judged {
             self.auth = changed?;
             if self.auth.is_enabled && self.keys.is_none() {
                 let mut keys = Model::new(Settings::default());
-                self.before.drain(..).for_each(|call| drop(keys.apply(&call)));
+                self.deferred_calls.drain(..).for_each(|call| drop(keys.apply(&call)));
                 self.keys = Some(keys);
             }
         }
@@ -95,7 +96,7 @@ impl Judged {
             match &mut self.keys {
                 // Refusals for other reasons than auth do not matter here.
                 Some(keys) => drop(keys.apply(&call)),
-                None => self.before.push(call),
+                None => self.deferred_calls.push(call),
             }
         }
         Ok(())

@@ -1,4 +1,6 @@
-//! Which entry granted each lease: expiries and checkpoints that name another one have no effect.
+//! Tracks which entry granted each lease. Lease IDs can be reused, so an expiry or a checkpoint may
+//! name the log index of the grant that it means. If that is not the current lease's grant, it has
+//! no effect.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +14,8 @@ use quorate_proto::leasepb::Lease;
 use super::LEASE_TTL_MAX;
 use super::stored::messages;
 
-/// The log index of each lease's grant; 0 unless the rules have kept it ever since.
+/// The log index of each lease's grant. It is 0 unless the cluster's apply rules have recorded
+/// grant indexes ever since that grant.
 #[derive(Debug, Default)]
 pub(super) struct Grants(BTreeMap<i64, u64>);
 
@@ -24,7 +27,8 @@ impl Grants {
         Ok(Self(ids.zip(kept.map(|it| it.indexes.first().copied().unwrap_or(0))).collect()))
     }
 
-    /// Removes from an entry's request what it means for leases that have ended.
+    /// Removes from an entry's request the revoke or the checkpoints that name a lease that has
+    /// ended.
     pub(super) fn strip(&self, entry: &Entry, request: &mut InternalRaftRequest) {
         let named = || GrantIndexes::decode(entry.data.clone()).unwrap_or_default().indexes;
         let is_over = |id: i64, index: &u64| self.0.get(&id) != Some(index);
@@ -39,7 +43,7 @@ impl Grants {
         }
     }
 
-    /// Follows a request that was not refused; `rules` hold after it.
+    /// Processes a request that was not refused. `rules` are the apply rules after it.
     pub(super) fn apply(&mut self, index: u64, request: &InternalRaftRequest, rules: ApplyRules) {
         let is_kept = rules >= ApplyRules::GrantIndexes;
         if let Some(grant) = request.lease_grant.as_ref().filter(|it| it.ttl <= LEASE_TTL_MAX) {

@@ -15,7 +15,8 @@ type ChangeRevision = (i64, i64);
 
 impl Model {
     /// The hash of the changes up to revision `until`, of a store that is compacted to `compacted`.
-    /// `None` if no key exists after a compaction: then the hash depends on its progress.
+    /// `None` if no key exists after a compaction, because the hash then depends on how far the
+    /// compaction has got.
     pub fn hash(&self, compacted: i64, until: i64) -> Option<u32> {
         let kept = self.kept(until);
         if kept.is_empty() && compacted > 0 {
@@ -27,6 +28,7 @@ impl Model {
             if is_gone || (at.0 == compacted && is_deletion(event)) {
                 continue;
             }
+            // etcd's row key: main revision, `_`, sub revision, and `t` for a tombstone.
             let mut row = [&at.0.to_be_bytes()[..], b"_", &at.1.to_be_bytes()].concat();
             let mut kv = event.kv.clone().unwrap_or_default();
             if is_deletion(event) {
@@ -64,7 +66,7 @@ fn is_deletion(event: &Event) -> bool {
     event.r#type == EventType::Delete as i32
 }
 
-/// CRC-32C of one byte.
+/// The CRC-32C lookup table, by byte.
 const TABLE: [u32; 256] = {
     let mut table = [0; 256];
     let mut byte = 0;

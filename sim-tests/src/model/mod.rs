@@ -1,4 +1,5 @@
-//! Reference model of etcd's behaviour, in the simplest code; the oracles compare with it.
+//! Reference model of etcd's behaviour, written as simply as possible. The oracles (the checks of a
+//! simulated run) compare members with it.
 //!
 //! ```text
 //!   call --evaluate--> Verdict { reply, effect } --commit--> the next revision
@@ -8,7 +9,8 @@
 //! deleted: a compaction only forbids reads. [`Model::evaluate`] changes nothing, so a checker may
 //! evaluate a call in any state as often as it likes.
 //!
-//! [`auth`] models users and permissions; [`Judged`] applies entries to both models.
+//! [`auth`] models users and permissions. [`Judged`] applies log entries to both models, if alarms
+//! and permissions allow them.
 //!
 //! Invariants:
 //! - a new model is at revision 1; an effect with events creates exactly one revision;
@@ -91,7 +93,8 @@ pub struct Model {
     leases: BTreeMap<i64, Lease>,
     /// The events of the newest revisions, in order.
     events: Vec<Vec<Event>>,
-    /// The events that were left of earlier revisions in the store that the model began with.
+    /// The events of earlier revisions that were still in the store from which the model was
+    /// loaded.
     stored_events: BTreeMap<i64, Vec<Event>>,
 }
 
@@ -113,7 +116,7 @@ pub struct Effect {
     pub aside: Option<Aside>,
 }
 
-/// Effects that create no revision.
+/// Effects on anything other than keys. By themselves they create no revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aside {
     /// Compacts the revisions below this one.
@@ -319,13 +322,18 @@ fn deletion(key: Bytes, revision: i64) -> Event {
     Event { r#type: EventType::Delete as i32, kv: Some(kv), prev_kv: None }
 }
 
-/// Checks a value against the model's, in the sentence whose two sides a summary sets side by side.
+/// Checks a value against the model's. Keep the form of the message: the summary of a failed run
+/// parses it to show both values side by side.
 pub(crate) fn equal<T: PartialEq + std::fmt::Debug>(
     name: &str,
     found: T,
-    due: T,
+    expected: T,
 ) -> Result<(), String> {
-    if found == due { Ok(()) } else { Err(format!("{name} is {found:?}, should be {due:?}")) }
+    if found == expected {
+        Ok(())
+    } else {
+        Err(format!("{name} is {found:?}, should be {expected:?}"))
+    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `KV.Range`.
+//! Reference model of `KV.Range`: selects, filters, sorts and limits keys as etcd does.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,5 @@
-//! Models that begin with the content of a real member's store, for the replay of a recording.
+//! Builds a reference model from the contents of a real member's store, as the starting point for
+//! the replay of a recording.
 
 use prost::Message;
 use quorate_core::error::StorageFault;

@@ -1,4 +1,4 @@
-//! Writes: a transaction, or a single put or delete.
+//! Reference model of writes: a transaction, or a single put or delete.
 
 use bytes::Bytes;
 use quorate_core::error::Refusal;
@@ -18,16 +18,16 @@ type Outcome = Result<(Reply, Effect), Refusal>;
 
 /// A put or delete outside a transaction.
 pub(super) fn single(model: &Model, call: &Call) -> Outcome {
-    let mut draft = OpenTxn { model, events: Vec::new() };
+    let mut open_txn = OpenTxn { model, events: Vec::new() };
     let reply = match call {
         Call::Put(put) => {
-            draft.check_put(put)?;
-            Reply::Put(draft.put(put)?)
+            open_txn.check_put(put)?;
+            Reply::Put(open_txn.put(put)?)
         }
-        Call::DeleteRange(delete) => Reply::DeleteRange(draft.delete(delete)),
+        Call::DeleteRange(delete) => Reply::DeleteRange(open_txn.delete(delete)),
         _ => return Err(Refusal::NotCapable),
     };
-    Ok((reply, Effect { events: draft.events, aside: None }))
+    Ok((reply, Effect { events: open_txn.events, aside: None }))
 }
 
 /// A whole transaction.
@@ -36,11 +36,11 @@ pub(super) fn execute_outermost(
     txn: &pb::TxnRequest,
     compaction: Compaction,
 ) -> Outcome {
-    let mut draft = OpenTxn { model, events: Vec::new() };
-    draft.check(txn, compaction)?;
-    let mut response = draft.run(txn)?;
-    response.header = header(draft.revision());
-    Ok((Reply::Txn(response), Effect { events: draft.events, aside: None }))
+    let mut open_txn = OpenTxn { model, events: Vec::new() };
+    open_txn.check(txn, compaction)?;
+    let mut response = open_txn.run(txn)?;
+    response.header = header(open_txn.revision());
+    Ok((Reply::Txn(response), Effect { events: open_txn.events, aside: None }))
 }
 
 /// A transaction in progress: the state before it, and its events so far.
@@ -166,14 +166,14 @@ impl OpenTxn<'_> {
     }
 
     fn delete(&mut self, delete: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
-        let victims: Vec<_> =
+        let deleted_kvs: Vec<_> =
             self.live(&delete.key, &delete.range_end).into_iter().cloned().collect();
         let next = self.model.revision + 1;
-        self.events.extend(victims.iter().map(|kv| deletion(kv.key.clone(), next)));
+        self.events.extend(deleted_kvs.iter().map(|kv| deletion(kv.key.clone(), next)));
         pb::DeleteRangeResponse {
             header: header(self.revision()),
-            deleted: i64::try_from(victims.len()).expect("a count of keys fits"),
-            prev_kvs: if delete.prev_kv { victims } else { Vec::new() },
+            deleted: i64::try_from(deleted_kvs.len()).expect("a count of keys fits"),
+            prev_kvs: if delete.prev_kv { deleted_kvs } else { Vec::new() },
         }
     }
 }

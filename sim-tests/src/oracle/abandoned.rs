@@ -1,4 +1,5 @@
-//! A member does not propose a put whose caller has gone, for the first time or again.
+//! A member does not propose a put whose caller has gone, neither for the first time nor as a
+//! retry.
 //!
 //! Linearizability does not demand that, because a call without an answer may take effect at any
 //! time. But its caller may have written a newer value since.
@@ -17,13 +18,17 @@ use quorate_proto::etcdserverpb::InternalRaftRequest;
 
 use super::wrong;
 
-/// The oracle `abandoned`. It knows a put by its value.
+/// The oracle `abandoned`. It recognises a put in a proposal by the put's value.
 #[derive(Debug, Default)]
 pub(super) struct Abandoned {
+    /// The value of each put that is not yet in `ended`, if no other put has the same value.
     values: BTreeMap<Token, Bytes>,
+    /// The values of all puts so far.
     seen: BTreeSet<Bytes>,
-    /// Calls that have ended since their member's last outputs, which may still propose them.
+    /// Calls that have ended since their member's outputs were last taken (drained). The outputs
+    /// that are still waiting may contain proposals of these calls.
     ending: Vec<(MemberId, Token)>,
+    /// The calls that must no longer be proposed, by value.
     ended: BTreeMap<Bytes, Token>,
 }
 
@@ -33,7 +38,8 @@ impl Abandoned {
             self.values.insert(token, value.clone());
             return;
         }
-        // Extreme values, such as the empty one, name no single call.
+        // Several puts may have the same value, such as the empty one. Such a value identifies no
+        // call.
         self.values.retain(|_, other| other != value);
         self.ended.remove(value);
     }

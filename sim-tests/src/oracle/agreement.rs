@@ -1,16 +1,17 @@
-//! Members that applied the same entries have the same state (oracle 3).
+//! Members that applied the same entries have the same state.
 //!
-//! So have the hashes of history that operators compare: those up to the same revision, after the
+//! The hashes that operators compare (`HashKV`) agree too: those up to the same revision, after the
 //! same compaction, are equal.
 //!
-//! They are also those that etcd would have. A member never finds its own state corrupt, unless the
-//! simulator has damaged it.
+//! These hashes also equal those that etcd would compute. A member never finds its own state
+//! corrupt, unless the simulator has damaged it.
 //!
-//! A member that has found that it differs serves nothing until it has a snapshot, even after a
-//! crash that has lost none of its writes.
+//! A member that has found that its state differs from the others' is "fenced": it serves nothing
+//! until it has a snapshot, even after a crash that has lost none of its writes.
 //!
-//! The first digest that a member reports at an index is the reference. All other members, and the
-//! same one after a restart, must report the same.
+//! A digest is a running hash over all writes of a member. The first digest that any member reports
+//! at an index is the reference. All other members, and the same one after a restart, must report
+//! the same digest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,9 +27,9 @@ use crate::history::{History, Truth};
 use crate::model::{Model, Settings};
 
 const NAME: &str = "agreement";
-/// Beginning of the fault that the simulator tells a running member of.
+/// How the reason for fencing begins if the simulator has reported damage to a running member.
 const DAMAGE: &str = "a damaged row, for a test";
-/// Most hashes of a run that are compared with the model.
+/// The number of hashes of a run that are compared with the reference model at first.
 const HASHES_MAX: usize = 4;
 
 /// Checks that members that applied the same entries have the same state.
@@ -47,7 +48,8 @@ pub struct Agreement {
     may_have_spread: bool,
     /// Members that have found that they differ, and whose store has got all their writes since.
     differing: BTreeSet<MemberId>,
-    /// The snapshot that each member writes, until its state has it.
+    /// The index of the snapshot that each member is writing, until its state machine has applied
+    /// it.
     installing: BTreeMap<MemberId, u64>,
     /// The first entry at which a member reported no digest.
     without_digest: Option<(MemberId, u64)>,
@@ -148,8 +150,9 @@ impl Agreement {
         self.may_have_spread || self.altered == Some(member)
     }
 
-    /// Compares the last hashes after the last compactions with those that etcd would have. If one
-    /// of them is wrong, notes the first of all wrong hashes.
+    /// Compares the newest hash after each of the last compactions with the one that etcd would
+    /// compute. If one of them is wrong, checks all hashes, so that `earliest` gets the first wrong
+    /// one.
     pub(super) fn review_hashes(
         &self,
         history: &History,
@@ -159,18 +162,18 @@ impl Agreement {
         let Truth::Log(log) = &history.truth else { return };
         let mut model = Model::new(settings);
         log.iter().for_each(|entry| drop(model.apply(&entry.call)));
-        let objection = |(from, until): (i64, i64)| {
+        let mismatch = |(from, until): (i64, i64)| {
             let (hash, member, at) = self.hashes[&(from, until)];
-            let due = model.hash(from, until).filter(|due| *due != hash)?;
+            let expected = model.hash(from, until).filter(|expected| *expected != hash)?;
             let what = format!(
                 "member {member} has hash {hash:08x} of revisions {from} to {until}, should be \
-                 {due:08x}"
+                 {expected:08x}"
             );
             Some((at, what))
         };
         let last: BTreeMap<i64, i64> = self.hashes.keys().copied().collect();
-        if last.into_iter().rev().take(HASHES_MAX).any(|range| objection(range).is_some()) {
-            for (at, what) in self.hashes.keys().copied().filter_map(objection) {
+        if last.into_iter().rev().take(HASHES_MAX).any(|range| mismatch(range).is_some()) {
+            for (at, what) in self.hashes.keys().copied().filter_map(mismatch) {
                 earliest.note(at, NAME, || what);
             }
         }
@@ -195,7 +198,7 @@ impl Agreement {
         if index < before {
             return Err(format!("member {member} applied entry {index} after {before}"));
         }
-        // Members of a cluster that etcd began know no digest before a leader's first entry.
+        // In a cluster that etcd founded, the digest is 0 (unknown) until a leader's first entry.
         if digest == 0 {
             self.without_digest.get_or_insert((member, index));
         }

@@ -1,8 +1,7 @@
-//! Queues and messages stay within their limits (oracle 9, first half), as far as visible from
-//! outside a member:
+//! Queues and messages stay within their limits, as far as that is visible from outside a member:
 //!
 //! - committed entries that are not yet applied take no more bytes than the limit plus one batch,
-//!   and there are no more of them than their limit, also where the plan tightens these limits;
+//!   and there are no more of them than their limit, also in runs that make these limits tiny;
 //! - a catch-up response of a watch spans no more revisions than the limit;
 //! - the batches on their way to the log are limited: a member waits for its disk.
 
@@ -38,21 +37,22 @@ impl Default for Bounds {
     }
 }
 
-/// Waiting items: number and size.
+/// A queue of entries or batches.
 #[derive(Debug, Default)]
 struct Queue {
-    things: VecDeque<(u64, u64)>,
+    /// The number (an entry's index or a batch's number) and the size in bytes of each item.
+    items: VecDeque<(u64, u64)>,
     bytes: u64,
 }
 
 impl Queue {
     fn push(&mut self, number: u64, bytes: u64) {
-        self.things.push_back((number, bytes));
+        self.items.push_back((number, bytes));
         self.bytes += bytes;
     }
 
-    fn done(&mut self, number: u64) {
-        while let Some((_, bytes)) = self.things.pop_front_if(|(first, _)| *first <= number) {
+    fn pop_through(&mut self, number: u64) {
+        while let Some((_, bytes)) = self.items.pop_front_if(|(first, _)| *first <= number) {
             self.bytes -= bytes;
         }
     }
@@ -60,7 +60,7 @@ impl Queue {
 
 impl Observer for Bounds {
     fn observe(&mut self, _at: Time, seen: &Observation) -> Result<(), Violation> {
-        let objection = |what| wrong(NAME, what);
+        let violation = |what| wrong(NAME, what);
         match seen {
             Observation::Started { member, .. } => {
                 self.unapplied.remove(member);
@@ -68,18 +68,18 @@ impl Observer for Bounds {
             }
             Observation::Installed { member, metadata: SnapshotMetadata { index, .. } }
             | Observation::Applied { member, index, .. } => {
-                self.unapplied.entry(*member).or_default().done(index.0);
+                self.unapplied.entry(*member).or_default().pop_through(index.0);
             }
             Observation::Committed { member, entries } => {
-                self.committed(*member, entries).map_err(objection)?
+                self.committed(*member, entries).map_err(violation)?
             }
             Observation::Persisting { member, number, entries, .. } => {
-                self.persisting(*member, *number, entries).map_err(objection)?;
+                self.persisting(*member, *number, entries).map_err(violation)?;
             }
             Observation::Persisted { member, number } => {
-                self.unpersisted.entry(*member).or_default().done(*number);
+                self.unpersisted.entry(*member).or_default().pop_through(*number);
             }
-            Observation::Frame { frame, .. } => check_frame(frame).map_err(objection)?,
+            Observation::Frame { frame, .. } => check_frame(frame).map_err(violation)?,
             _ => {}
         }
         Ok(())
@@ -107,7 +107,7 @@ impl Bounds {
             ));
         }
         entries.iter().for_each(|entry| queue.push(entry.index.0, entry.data.len() as u64));
-        let waiting = queue.things.len();
+        let waiting = queue.items.len();
         let most = self.apply_gap_max;
         if waiting > most {
             return Err(format!("member {member} has {waiting} entries to apply, {most} at most"));

@@ -1,5 +1,8 @@
-//! Watchers that catch up delay no call: a turn that serves a call sends old events to at most one
-//! watcher.
+//! Watchers that catch up delay no call: a turn (one pass of a member's event loop) that serves a
+//! call sends old events to at most one watcher.
+//!
+//! A frame is one response on a watch stream. Each frame uses up one unit of the stream's credit,
+//! and a stream without credit holds its frames back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +16,7 @@ use quorate_io_sim::world::shell_observation::ShellObservation;
 
 use super::wrong;
 
-/// A turn that goes on for longer after its last call may count as idle.
+/// If a turn continues for longer than this after its last call, the member may regard it as idle.
 const BUSY_FOR: Duration = Duration::from_millis(5);
 
 /// The oracle `catch-up`.
@@ -28,12 +31,14 @@ pub(super) struct CatchUp {
 struct RunningMember {
     /// The revision before this turn, and the newest one.
     revisions: [i64; 2],
+    /// The number of frames of each stream for which no credit has come back.
     uncredited: BTreeMap<StreamId, usize>,
     /// Streams that got credit in this turn after they had none. They send frames of earlier turns.
     resumed: BTreeSet<StreamId>,
     /// When this turn last took a call.
     called_at: Option<Time>,
-    /// A repair lets all streams send frames of earlier turns.
+    /// Whether a snapshot was installed in this turn. Then all streams may send frames of earlier
+    /// turns.
     is_repaired: bool,
     /// The watches that got old events in this turn.
     served: BTreeSet<(StreamId, i64)>,
@@ -70,7 +75,8 @@ impl RunningMember {
         }
     }
 
-    /// Returns the number of watches that have caught up beside a call.
+    /// Resets the state of the turn. Returns the number of watches that got old events in it, or 0
+    /// if the turn was exempt from the check.
     fn end_turn(&mut self, clock: Time) -> usize {
         let is_busy = self.called_at.take().is_some_and(|at| clock.since(at) <= BUSY_FOR);
         let is_repaired = self.is_repaired;

@@ -30,7 +30,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// The cluster after an entry, if that concerns it.
+    /// The cluster after an entry; `None` if the entry does not concern the cluster.
     fn after(&self, entry: &Entry) -> Option<Self> {
         if entry.kind != EntryKind::Normal {
             let mut next = self.clone();
@@ -52,10 +52,14 @@ impl Cluster {
         Some(next)
     }
 
-    /// Describes the first thing in which a member's facts differ, if they do.
+    /// Describes the first difference between this cluster and a member's published status.
     pub(super) fn difference(&self, facts: &Facts) -> Option<String> {
-        fn compare<T: PartialEq + std::fmt::Debug>(name: &str, shown: T, due: T) -> Option<String> {
-            (shown != due).then(|| format!("{name} {shown:?}, should be {due:?}"))
+        fn compare<T: PartialEq + std::fmt::Debug>(
+            name: &str,
+            shown: T,
+            expected: T,
+        ) -> Option<String> {
+            (shown != expected).then(|| format!("{name} {shown:?}, should be {expected:?}"))
         }
         let removed = facts.removed.iter().map(|id| id.0).collect();
         let downgrade = facts.downgrade.as_deref().and_then(parse_version);
@@ -67,7 +71,7 @@ impl Cluster {
     }
 }
 
-/// The cluster from each entry on that changes it.
+/// All states of the cluster, each by the index of the entry that produced it.
 #[derive(Debug)]
 pub(super) struct Clusters {
     committed: u64,
@@ -92,12 +96,12 @@ impl Clusters {
         }
     }
 
-    /// The newest committed entry.
+    /// The index of the newest committed entry.
     pub(super) const fn committed(&self) -> u64 {
         self.committed
     }
 
-    /// The cluster at an entry, and the entry that made it so.
+    /// The index of the entry that produced the state at `index`, and that state.
     pub(super) fn at(&self, index: u64) -> (u64, &Cluster) {
         let (since, cluster) = self.since.range(..=index).next_back().expect("one begins at 0");
         (*since, cluster)

@@ -1,16 +1,17 @@
-//! A physical compaction is answered when its history is gone for good, and an automatic one keeps
-//! the history that it should.
+//! A physical compaction is answered only when the compacted records are durably removed, and an
+//! automatic compaction keeps the history that it should.
 //!
 //! ```text
 //!   compact 5, physical     a@2 a@4 b@3 b@5t a@7     answered with a@4 a@7 on the disk, not before
 //! ```
 //!
-//! The answer promises that the member's store holds only what reads from the compacted revision on
-//! need, even after a crash: the records of that revision, and of each other key the newest record
-//! before it, unless that deletes the key.
+//! `a@2` is the record of key `a` at revision 2, and `t` marks a tombstone. The answer promises
+//! that, even after a crash, the member's store holds only what reads from the compacted revision
+//! on need. That is the records of that revision, and the newest earlier record of each other key,
+//! unless it is a tombstone.
 //!
-//! Automatic compaction may only reach a revision that existed before its period began. A put whose
-//! client called later created a newer one.
+//! Automatic compaction may only reach a revision that is older than the retention time. A revision
+//! is known to be newer if the put that created it was called within that time.
 //!
 //! In the end each member has removed what was compacted: the simulator waits for that.
 //!

@@ -1,7 +1,8 @@
 //! Finds the first wrong event of a history.
 //!
 //! The oracles that read a history go through it by revision or by kind of event, not by time. So
-//! they note every wrong event here, and the earliest one stays: later ones may be its effects.
+//! they note every wrong event here, and only the earliest is kept, because the later ones may be
+//! its effects.
 
 use quorate_core::time::Time;
 use quorate_io_sim::world::observe::Violation;
@@ -9,7 +10,7 @@ use quorate_io_sim::world::observe::Violation;
 use super::wrong;
 use crate::history::{Operation, Outcome};
 
-/// The earliest of the wrong events that were noted. Among simultaneous ones, the first stays.
+/// The earliest of the wrong events that were noted. Of simultaneous ones, the first noted is kept.
 #[derive(Debug, Default)]
 pub(crate) struct Earliest {
     /// Index of each entry and the time of its commit, in order; empty if the times are unknown.
@@ -57,7 +58,7 @@ impl Earliest {
         self.found
     }
 
-    /// The violation of the earliest event that a check notes.
+    /// Runs a check, and returns the violation of the earliest wrong event that it notes.
     pub(super) fn of(check: impl FnOnce(&mut Self)) -> Result<(), Violation> {
         let mut earliest = Self::default();
         check(&mut earliest);

@@ -1,4 +1,5 @@
-//! A model of a member that runs etcd: it objects to each entry that would harm a real one.
+//! A model of a member that runs etcd. It reports a violation for each entry that would harm a real
+//! etcd in a mixed cluster.
 //!
 //! | Entry | What etcd does with it |
 //! |---|---|
@@ -10,7 +11,8 @@
 //! | the index of a grant, rules of Quorate | ignores them, so its data differs |
 //! | an alarm CORRUPT that no client asked for | waits for an operator |
 //!
-//! A member may propose the last three kinds, and such transactions, before it has met etcd.
+//! A member may propose the last three kinds, and the transactions of the third row, as long as it
+//! does not know of a member that runs etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,13 +39,14 @@ const VERSION: Version = (3, 7);
 /// The oracle `etcd`.
 #[derive(Debug, Default)]
 pub(super) struct EtcdMember {
-    /// Whether any member has met etcd.
+    /// Whether any member has ever known of a member that runs etcd.
     has_joined: bool,
-    /// Since when each member knows of etcd, and the last call before that.
+    /// Since when each member knows of etcd, and the ID of the last call before that time.
     known: BTreeMap<MemberId, (Time, u64)>,
     last_call: u64,
     clusters: Clusters,
     proposed: BTreeSet<RequestId>,
+    /// The request IDs of the committed entries.
     applied: BTreeSet<u64>,
 }
 
@@ -80,7 +83,7 @@ impl Observer for EtcdMember {
     }
 }
 
-fn refuse(is_harmful: bool, harm: &'static str) -> Result<(), &'static str> {
+fn fail_if(is_harmful: bool, harm: &'static str) -> Result<(), &'static str> {
     if is_harmful { Err(harm) } else { Ok(()) }
 }
 
@@ -98,7 +101,7 @@ impl EtcdMember {
                 let context = serde_json::from_slice::<serde_json::Value>(&change.context).ok();
                 let is_named = context.is_some_and(|context| context["id"] == change.node_id);
                 let is_removal = change.r#type() == Kind::ConfChangeRemoveNode;
-                refuse(!is_named && !is_removal, "a context that names another member")
+                fail_if(!is_named && !is_removal, "a context that names another member")
             }
             // Entries that the library does not decode are etcd's own.
             EntryKind::Normal => InternalRaftRequest::decode(entry.data.clone())
@@ -108,16 +111,16 @@ impl EtcdMember {
 
     fn apply_request(&mut self, mut request: InternalRaftRequest) -> Result<(), &'static str> {
         let id = request.header.take().map_or(0, |header| header.id);
-        refuse(id == 0, "no ID")?;
-        refuse(!self.applied.insert(id), "an ID that was used before")?;
-        refuse(request == InternalRaftRequest::default(), "no known request")?;
+        fail_if(id == 0, "no ID")?;
+        fail_if(!self.applied.insert(id), "an ID that was used before")?;
+        fail_if(request == InternalRaftRequest::default(), "no known request")?;
         let version = request.cluster_version_set.and_then(|set| parse_version(&set.ver));
-        refuse(version > Some(VERSION), "a version above etcd's")?;
+        fail_if(version > Some(VERSION), "a version above etcd's")?;
         let Some(set) = request.cluster_member_attr_set else { return Ok(()) };
         let members = &self.clusters.at(u64::MAX).1.members;
         let is_known = members.list().any(|(id, _)| id == set.member_id);
-        refuse(!is_known && !members.has_removed(set.member_id), "attributes of no member")?;
-        refuse(set.member_attributes.is_none(), "no attributes")
+        fail_if(!is_known && !members.has_removed(set.member_id), "attributes of no member")?;
+        fail_if(set.member_attributes.is_none(), "no attributes")
     }
 
     fn check_proposal(
@@ -127,7 +130,8 @@ impl EtcdMember {
         call: Option<CallId>,
         data: &Bytes,
     ) -> Result<(), &'static str> {
-        // A proposal of the same turn, or for an earlier call, may be older than the knowledge.
+        // A proposal at the same instant, or for an earlier call, may have been prepared before the
+        // member knew of etcd.
         let knew = |(since, last_call): &(Time, u64)| {
             *since < at && call.is_none_or(|call| call.0 > *last_call)
         };
@@ -136,15 +140,15 @@ impl EtcdMember {
         }
         let Ok(request) = InternalRaftRequest::decode(data.clone()) else { return Ok(()) };
         let mut checkpoints = request.lease_checkpoint.iter().flat_map(|it| &it.checkpoints);
-        refuse(checkpoints.any(|it| it.remaining_ttl > 0), "a checkpoint of a lease")?;
+        fail_if(checkpoints.any(|it| it.remaining_ttl > 0), "a checkpoint of a lease")?;
         let grants = GrantIndexes::decode(data.clone()).unwrap_or_default();
-        refuse(!grants.indexes.is_empty(), "the index of a grant")?;
+        fail_if(!grants.indexes.is_empty(), "the index of a grant")?;
         let rules = request.cluster_version_set.map_or(0, |set| set.apply_rules);
-        refuse(rules > ApplyRules::Etcd.number(), "rules of Quorate")?;
+        fail_if(rules > ApplyRules::Etcd.number(), "rules of Quorate")?;
         let is_corrupt = request.alarm.is_some_and(|it| it.alarm == AlarmType::Corrupt as i32);
-        refuse(is_corrupt && call.is_none(), "an alarm CORRUPT of its own")?;
+        fail_if(is_corrupt && call.is_none(), "an alarm CORRUPT of its own")?;
         let is_lost = request.txn.is_some_and(|txn| puts_into_open_deletion(&txn));
-        refuse(is_lost, "a put of a key that an open range deletes")
+        fail_if(is_lost, "a put of a key that an open range deletes")
     }
 }
 

@@ -1,9 +1,11 @@
-//! A put whose call has failed at its member never takes effect after a put that began later.
+//! A put whose call has failed at its member never takes effect after a put that began after that
+//! failure.
 //!
-//! A call fails when its member answers with an error, or ends it at its deadline. The limits are
-//! those of `docs/guarantees.md`. A call is not checked if its time overlaps with one in which etcd
-//! or an older release takes part, or with eight times the standstill of a clock. Runs whose clocks
-//! differ by more than an eighth are not checked.
+//! A call fails when its member answers with an error, or ends the call at its deadline. The
+//! exceptions are those of `docs/guarantees.md`. A call is not checked if etcd or an older release
+//! was in the cluster during it, or if it began before a stopped clock had run again for eight
+//! times as long as it stood still. Runs whose clock rates differ by more than an eighth are not
+//! checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,9 +25,9 @@ use super::wrong;
 
 /// With this drift in both directions, one clock runs at just over seven eighths of another.
 const DRIFT_PPM_MAX: u64 = 62_500;
-/// A clock that has stood still suspends the promise for so many times as long.
+/// After a clock has stood still, the guarantee is suspended for this multiple of the standstill.
 const STANDSTILLS_MAX: u32 = 8;
-/// The longest that a member's turn takes. An input has a time from within its turn.
+/// The longest pass of a member's event loop. An input's clock reading may be from any time in it.
 const TURN_MAX: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Default)]
@@ -35,23 +37,24 @@ struct Call {
     failed_at: Option<Time>,
 }
 
-/// The oracle `failed-write`. It knows a put by its value.
+/// The oracle `failed-write`. It recognises a put in an entry by the put's value.
 #[derive(Debug, Default)]
 pub(super) struct FailedWrites {
     pace: Pace,
     /// Calls that began before this time are outside the conditions of the promise.
     exempt_until: Time,
-    /// The members that run etcd or an older release now, and those that know of one with etcd.
+    /// The members that now run etcd or an older release.
     older: BTreeSet<MemberId>,
+    /// The members that know of a member that runs etcd.
     beside_etcd: BTreeSet<MemberId>,
     /// The last time at which each member read its clock, and that reading.
     clocks: BTreeMap<MemberId, (Time, Time)>,
     calls: BTreeMap<Token, Call>,
-    /// `None` for an extreme value, such as the empty one, which names no single call.
+    /// The call that has put each value; `None` if several calls have, as with the empty value.
     by_value: BTreeMap<Bytes, Option<Token>>,
     committed: LogIndex,
     /// Among the committed puts, the one that began last.
-    youngest: Option<(Time, Token)>,
+    latest_begun: Option<(Time, Token)>,
 }
 
 impl FailedWrites {
@@ -64,7 +67,8 @@ impl FailedWrites {
         !self.older.is_empty() || !self.beside_etcd.is_empty()
     }
 
-    /// Changes what is known of the members' programs.
+    /// Applies a change to `older` or `beside_etcd`. If the cluster was mixed until now, all calls
+    /// so far are exempt.
     fn follow_programs(&mut self, now: Time, change: impl FnOnce(&mut Self)) {
         if self.is_mixed() {
             self.exempt_until = self.exempt_until.max(now);
@@ -118,7 +122,7 @@ impl FailedWrites {
         self.committed = entry.index;
         let Some(token) = self.call_in(entry) else { return Ok(()) };
         let Call { began_at, failed_at, .. } = self.calls[&token];
-        if let Some((later_began_at, later)) = self.youngest
+        if let Some((later_began_at, later)) = self.latest_begun
             && failed_at.is_some_and(|failed_at| failed_at < later_began_at)
             && began_at > self.exempt_until
             && !self.is_mixed()
@@ -129,7 +133,7 @@ impl FailedWrites {
             );
             return Err(wrong("failed-write", what));
         }
-        self.youngest = self.youngest.max(Some((began_at, token)));
+        self.latest_begun = self.latest_begun.max(Some((began_at, token)));
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use quorate_io_sim::world::shell_observation::ShellObservation;
 /// The oracle `failover`.
 #[derive(Debug, Default)]
 pub(super) struct Failover {
-    /// When the leader was killed, and the time that its successor has.
+    /// When the leader was killed, and the time within which a successor must be elected.
     killed: Option<(Time, Duration)>,
 }
 

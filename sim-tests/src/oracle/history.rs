@@ -1,8 +1,9 @@
-//! One cluster ID has one history among all members that serve.
+//! All serving members with one cluster ID have one history: their logs have the same origin.
 //!
 //! A history begins with the entries that add the first members, or with a restored snapshot. The
-//! first leader's beginning is the reference. A member with another one never leads, commits or
-//! answers, and no snapshot replaces its data. `raft` and `agreement` check all later entries.
+//! beginning of the first leader's log is the reference. A member whose log begins differently
+//! never leads, commits or answers, and no snapshot replaces its data. The oracles `raft` and
+//! `agreement` check all later entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +29,7 @@ pub(super) struct OneHistory {
     written: BTreeMap<MemberId, Beginning>,
     /// Members that have not started since their disk was replaced.
     replaced: BTreeSet<MemberId>,
+    /// Members that have started from a restored snapshot on a replaced disk.
     restored: BTreeSet<MemberId>,
 }
 
@@ -63,7 +65,8 @@ impl OneHistory {
                 self.replaced.insert(*member);
             }
             Observation::Started { member, log, .. } => {
-                // An old copy may be cut after its first entries, too. But it has no vote in them.
+                // An old copy of a disk may also have its log compacted in the first term. But
+                // unlike a restored disk, it has no vote in that term.
                 let has_first_vote = log.hard_state.term == FIRST_TERM && log.hard_state.vote != 0;
                 let is_restored = log.metadata.term == FIRST_TERM && has_first_vote;
                 if self.replaced.remove(member) && is_restored {

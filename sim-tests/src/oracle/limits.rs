@@ -4,8 +4,8 @@
 //!   is refused as too large. Membership changes have no such limit, as in etcd.
 //! - A write is refused, or loses its answer, only if it may read more than `answer_bytes_max`. It
 //!   is not answered if the single keys that it reads are more than that.
-//! - Compaction by revisions keeps that many revisions: a put that is called after a member has
-//!   proposed a compaction creates a revision beyond them.
+//! - Automatic compaction by revisions keeps the configured number of revisions. So a put that is
+//!   called after a member has proposed a compaction to R gets a revision above R plus that number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,9 +31,10 @@ use crate::model::covers;
 const NAME: &str = "limits";
 /// The most that an entry has besides its request: an ID, a short user name, an auth revision.
 const HEADER_BYTES_MAX: usize = 48;
-/// A comparison that needs the record of a key counts as so many reads.
+/// A comparison that needs the record of a key counts as this many reads.
 const RECORD_READS: usize = 16;
-/// A range lists each key with its version, and holds that list while it reads the records.
+/// The memory that a range needs for each key in the list that it builds before it reads the
+/// records.
 const LISTED_BYTES: usize = size_of::<(&[u8], Version)>();
 
 /// The oracle `limits`.
@@ -45,7 +46,8 @@ pub(super) struct Limits {
     /// All keys that clients have tried to put, and the size of the largest such put.
     keys: BTreeSet<Bytes>,
     put_bytes_max: usize,
-    /// Whether there are users. The refusal tells how many keys there are, so not all users get it.
+    /// Whether there are users. A refusal for too many reads reveals the number of keys, so not
+    /// every user gets it.
     has_users: bool,
     /// Calls that change the membership. They may be proposed after their client has given up.
     member_changes: BTreeSet<CallId>,

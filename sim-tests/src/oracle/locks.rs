@@ -1,11 +1,14 @@
-//! Locks and elections.
+//! Checks the lock and election services. Each client puts a key under the name of the lock or
+//! election. These keys form a queue in the order of their creation, and the first one holds the
+//! lock or leads.
 //!
-//! - Whoever is told that it holds a lock does: at the revision in the answer, its key exists, and
-//!   no other client entered the queue earlier.
-//! - The same holds for each leader that a client is told of, with its value. An observer is told
-//!   of no leader and value twice, and never of an earlier one.
+//! - A client that is told that it holds a lock does hold it: at the revision in the answer, its
+//!   key exists, and no other key in the queue was created earlier.
+//! - The same holds for each leader that a client is told of, and for the leader's value. An
+//!   observer is never told of the same leader and value twice, or of an earlier one.
 //! - A client that has left a queue, or has failed in it, leaves no key behind.
-//! - A client waits only for a key of its own queue whose end it will see.
+//! - A client waits only for a key of its own queue, and its watch begins early enough to see that
+//!   key's deletion.
 //! - A resignation ends no later leadership.
 
 use std::collections::BTreeMap;
@@ -34,7 +37,8 @@ pub struct Locks {
     /// Keys that must be gone, and the newest committed entry at that time.
     left: Vec<(Time, u64, Bytes)>,
     committed: u64,
-    /// Each client's key that waited, the key that it waited for, and where its watch began.
+    /// For each wait: the client's own key, the key that it waited for, and its watch's start
+    /// revision.
     waits: Vec<(Time, Bytes, Bytes, i64)>,
     /// The key that each resignation names, and the revision that created it.
     resignations: BTreeMap<u64, (Bytes, i64)>,
@@ -112,7 +116,7 @@ impl Locks {
         }
     }
 
-    /// Applies an entry. A resignation must leave a key alone that was created again.
+    /// Applies an entry. A resignation must not delete a key that was created again since.
     fn apply(&self, model: &mut Model, entry: &Logged, earliest: &mut Earliest) {
         let resignation = entry.operation.and_then(|call| self.resignations.get(&call));
         let is_led_anew = |model: &Model| {
@@ -135,24 +139,28 @@ fn queue_of(key: &[u8]) -> Option<&[u8]> {
     Some(&key[..key.iter().rposition(|byte| *byte == b'/')?])
 }
 
-/// The first in the queue that a key belongs to.
+/// The oldest key, at this revision, in the queue that `key` belongs to.
 fn first(model: &Model, key: &Bytes, revision: i64) -> Option<KeyValue> {
     let name = queue_of(key)?;
+    // `0` is the byte after `/`, so this range has all keys under the name.
     let queue = model.live(&key.slice(..=name.len()), &[name, b"0"].concat(), revision);
     queue.iter().min_by_key(|kv| kv.create_revision).map(|kv| KeyValue::clone(kv))
 }
 
 fn check_leader(model: &Model, leader: &Leader) -> Result<(), String> {
     let Leader { key, created, value, revisions, .. } = leader;
-    let is_it = |kv: KeyValue| {
+    let is_reported_leader = |kv: KeyValue| {
         (&kv.key, kv.create_revision) == (key, *created) && value.iter().all(|it| *it == kv.value)
     };
-    if revisions.iter().any(|revision| first(model, key, *revision).is_some_and(is_it)) {
+    if revisions.iter().any(|revision| first(model, key, *revision).is_some_and(is_reported_leader))
+    {
         return Ok(());
     }
     let revision = revisions[1];
-    let due = first(model, key, revisions[1]);
-    Err(format!("the leader at revision {revision} is {key:?} with {value:?}, should be {due:?}"))
+    let expected = first(model, key, revisions[1]);
+    Err(format!(
+        "the leader at revision {revision} is {key:?} with {value:?}, should be {expected:?}"
+    ))
 }
 
 fn check_wait(model: &Model, key: &Bytes, before: &Bytes, from: i64) -> Result<(), String> {

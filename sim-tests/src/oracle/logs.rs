@@ -49,17 +49,18 @@ impl Terms {
         if index == self.snapshot_index {
             return Some(self.snapshot_term);
         }
-        let place = index.checked_sub(self.snapshot_index + 1)?;
-        self.terms.get(usize::try_from(place).ok()?).copied()
+        let offset = index.checked_sub(self.snapshot_index + 1)?;
+        self.terms.get(usize::try_from(offset).ok()?).copied()
     }
 
     /// An entry replaces the one at its index and all after it.
     fn append(&mut self, (index, term): (u64, u64)) {
-        let Some(place) = index.checked_sub(self.snapshot_index + 1) else { return };
-        self.terms.truncate(usize::try_from(place).unwrap_or(usize::MAX));
+        let Some(offset) = index.checked_sub(self.snapshot_index + 1) else { return };
+        self.terms.truncate(usize::try_from(offset).unwrap_or(usize::MAX));
         self.terms.push_back(term);
     }
 
+    /// Compacts the log up to this snapshot metadata.
     fn cut(&mut self, metadata: &SnapshotMetadata) {
         while self.snapshot_index < metadata.index.0
             && let Some(term) = self.terms.pop_front()
@@ -80,7 +81,7 @@ struct Batch {
     snapshot: Option<SnapshotMetadata>,
 }
 
-fn place(entry: &Entry) -> (u64, u64) {
+fn index_and_term(entry: &Entry) -> (u64, u64) {
     (entry.index.0, entry.term.0)
 }
 
@@ -89,7 +90,7 @@ fn place(entry: &Entry) -> (u64, u64) {
 pub(super) struct Log {
     /// Entries that would survive a crash.
     pub(super) durable: Terms,
-    /// Those, and the entries being written.
+    /// The durable entries, and those that are being written.
     pub(super) accepted: Terms,
     /// Term and vote that would survive a crash.
     pub(super) hard_state: HardState,
@@ -107,17 +108,18 @@ impl Log {
         self.forgotten = forgotten.or(Some(durable));
     }
 
+    /// The log that a member has found on its disk at a start.
     fn found(contents: &LogContents) -> Self {
         let mut durable = Terms::starting(&contents.metadata);
-        contents.entries.iter().map(place).for_each(|entry| durable.append(entry));
+        contents.entries.iter().map(index_and_term).for_each(|entry| durable.append(entry));
         let accepted = durable.clone();
         let hard_state = contents.hard_state;
         let reached = BTreeMap::from([(hard_state.term, durable.last())]);
         Self { durable, accepted, hard_state, reached, ..Self::default() }
     }
 
-    /// The greatest index of the durable log while the disk was in `term`. Batches are written
-    /// together: one may have been durable only while the next was written.
+    /// The greatest index of the durable log while the hard state on disk had this term. Several
+    /// batches may be written together, so an entry counts even if the next batch replaced it.
     pub(super) fn reached(&self, term: Term) -> u64 {
         self.reached.get(&term).copied().unwrap_or(0)
     }
@@ -125,7 +127,7 @@ impl Log {
     /// Whether this entry is being written: a newer leader's log may contain older entries than
     /// those it replaces.
     pub(super) fn is_writing(&self, entry: &Entry) -> bool {
-        self.pending.iter().any(|batch| batch.entries.contains(&place(entry)))
+        self.pending.iter().any(|batch| batch.entries.contains(&index_and_term(entry)))
     }
 
     /// Whether this snapshot is being written, and the durable log has another entry at its index.
@@ -188,11 +190,11 @@ impl Logs {
                 if let Some(metadata) = snapshot {
                     log.accepted = Terms::starting(metadata);
                 }
-                entries.iter().map(place).for_each(|entry| log.accepted.append(entry));
+                entries.iter().map(index_and_term).for_each(|entry| log.accepted.append(entry));
                 log.pending.push_back(Batch {
                     number: *number,
                     hard_state: *hard_state,
-                    entries: entries.iter().map(place).collect(),
+                    entries: entries.iter().map(index_and_term).collect(),
                     snapshot: snapshot.clone(),
                 });
             }

@@ -14,6 +14,7 @@ use quorate_proto::raftpb::{ConfChange, ConfChangeType as Kind, ConfState};
 pub(super) struct MemberList {
     members: BTreeMap<u64, Member>,
     removed: BTreeSet<u64>,
+    /// The members whose addition included a name. Only automatic membership management does that.
     added_with_name: BTreeSet<u64>,
 }
 
@@ -89,7 +90,7 @@ impl MemberList {
         }
     }
 
-    /// The members, as answers have them.
+    /// The members, in the form in which responses list them.
     pub(super) fn shown(&self) -> Vec<Member> {
         self.members.values().cloned().collect()
     }

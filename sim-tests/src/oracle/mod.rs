@@ -13,8 +13,12 @@
 //! An oracle is an [`Observer`]: it receives every event and returns a [`Violation`] with a
 //! one-sentence description as soon as it finds one. The last event, `Finished`, asks for the final
 //! verdict. No oracle answers "unknown". If a violation ends the run, the history so far is checked
-//! as well, because the violation may only be the effect of an earlier wrong response. After
-//! `HistoryParted`, only `bounds` and the world's own checks go on.
+//! as well, because the violation may only be the effect of an earlier wrong response.
+//!
+//! The "world" is the simulated machines, network, disks and clocks. A `ShellObservation` comes
+//! from the simulator's event loop around a member, and shows, for example, the member's inputs and
+//! outputs. `HistoryParted` says that a documented exception to the guarantees has let the members'
+//! data diverge. After it, only `bounds` and the simulator's own checks go on.
 //!
 //! Invariants:
 //! - an oracle never reads the memory of `core`: it checks only what leaves the members;
@@ -89,8 +93,8 @@ pub(crate) fn review_history(history: &History, start: &Model, earliest: &mut Ea
     watch::review(history, start.clone(), earliest);
 }
 
-/// Declares the struct `List` of oracles, and gives every kind of event to each, in this order. So
-/// an oracle cannot have a field and miss an event.
+/// Declares the struct `List` of oracles, and passes every kind of event to each of them in this
+/// order. So no oracle in the list can miss an event.
 macro_rules! list_oracles {
     ($($name:ident: $oracle:ty,)+) => {
         #[derive(Default)]
@@ -125,7 +129,7 @@ macro_rules! list_oracles {
     };
 }
 
-// The first objection ends a run, so oracles that know no feature come last.
+// The first violation ends a run, so the general oracles come after those for specific features.
 list_oracles! {
     history: history::OneHistory,
     raft: raft::Raft,
@@ -166,9 +170,10 @@ pub struct Oracles {
     settings: Settings,
     /// Whether the run came to its end, where the whole history is checked.
     is_finished: bool,
-    /// Whether the history has ended: with the run, by a violation, or because it has parted.
+    /// Whether the history was checked already: at the end of the run, after a violation, or after
+    /// `HistoryParted`.
     is_reviewed: bool,
-    /// Its first wrong event.
+    /// The first wrong event of the history.
     first_wrong: Option<(Time, Violation)>,
 }
 
@@ -250,7 +255,8 @@ impl Observer for Oracles {
 
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
         if let ShellObservation::HistoryParted { since, .. } = seen {
-            // The review at the end of the run may be what an exception has excused.
+            // A wrong event from `since` on is no violation, even if the check at the end of the
+            // run has already found it.
             self.first_wrong.take_if(|(at, _)| *at >= *since);
             return self.review_history(*since);
         }

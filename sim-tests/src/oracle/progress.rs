@@ -1,8 +1,8 @@
 //! An idle watch that asked for progress notifications gets them, again and again.
 //!
-//! Checked at the end of a run, for streams at members of the quorum: each such watch must have got
-//! an event or a notification recently. Without notifications a client would resume from a revision
-//! that is long compacted.
+//! Checked at the end of a run, for streams at members of the quorum: each such watch must have
+//! received an event or a notification recently. Without notifications a client would resume from a
+//! revision that was compacted long ago.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,7 +13,7 @@ use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 
 const NAME: &str = "progress";
-/// Time for messages, and for members with tight limits.
+/// Extra time for messages, and for members whose limits the simulator has made tiny.
 const SLACK: Duration = Duration::from_secs(2);
 
 /// Checks that idle watches get the progress notifications that they asked for.
@@ -32,7 +32,7 @@ struct Stream {
     member: MemberId,
     /// Unanswered create requests; answers come in order.
     asked: VecDeque<WatchCreateRequest>,
-    /// When each watch that wants notifications got its last frame.
+    /// When each watch that wants notifications got its last response.
     heard: BTreeMap<i64, Time>,
 }
 
@@ -68,7 +68,7 @@ impl Stream {
         let revision = frame.header.as_ref().map_or(0, |header| header.revision);
         if frame.created {
             let asked = self.asked.pop_front().unwrap_or_default();
-            // A watch from a later revision begins when that exists.
+            // A watch from a future revision begins only when that revision exists.
             let has_begun = asked.start_revision <= revision;
             if asked.progress_notify && has_begun && !frame.canceled {
                 self.heard.insert(frame.watch_id, at);

@@ -1,7 +1,8 @@
-//! A calm cluster answers each call in the time that its messages and syncs take.
+//! A calm cluster (one whose faults have ended and that has recovered) answers each call in the
+//! time that its messages and syncs take.
 //!
 //! A member that drops a message or forgets a step still answers when a timer makes it try again.
-//! Among faults, nobody can tell that delay from one that a fault has caused.
+//! While faults go on, that delay cannot be told from one that a fault has caused.
 
 use std::collections::BTreeMap;
 
@@ -21,12 +22,13 @@ use crate::history;
 pub(super) struct Prompt {
     /// The members that work; none until the cluster is calm.
     quorum: Vec<MemberId>,
+    /// The longest time that a call may take.
     within: Duration,
     calls: BTreeMap<CallId, (Time, MemberId)>,
-    /// Whether the last call has asked for another leader.
+    /// Whether the last call was a `MoveLeader`.
     is_moving: bool,
-    /// The calls of other clients before this time meet that election.
-    moved_at: Time,
+    /// Calls before this time are not checked, because that transfer of leadership may delay them.
+    transfer_ends_at: Time,
 }
 
 /// Whether a refusal tells the client to try again, or to try another member.
@@ -42,11 +44,11 @@ impl Prompt {
         match seen {
             Observation::Called { operation: Operation::Request(Request::Compact(it)), .. }
                 if it.physical => {}
-            Observation::Called { .. } if at < self.moved_at => {}
+            Observation::Called { .. } if at < self.transfer_ends_at => {}
             Observation::Called { call, member, operation, .. } if self.quorum.contains(member) => {
                 self.is_moving = matches!(operation, Operation::Request(Request::MoveLeader(_)));
                 if self.is_moving {
-                    self.moved_at = at + self.within;
+                    self.transfer_ends_at = at + self.within;
                 }
                 self.calls.insert(*call, (at, *member));
             }

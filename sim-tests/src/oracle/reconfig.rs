@@ -1,7 +1,7 @@
 //! A membership change is refused for lack of started members only if too few have started.
 //!
-//! A member has started once it has published its name. The leader decides by what it has applied:
-//! some state since the call must be a reason.
+//! A member has started once it has published its name. The leader decides by the state that it has
+//! applied, so some state that a leader can have had during the call must justify the refusal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,7 @@ pub struct Reconfig {
     committed: u64,
     member_list: MemberList,
     started: BTreeSet<u64>,
-    /// The voters from an entry on.
+    /// The voters, by the index of each entry that changed them.
     voters: BTreeMap<u64, Voters>,
     applied: BTreeMap<MemberId, u64>,
     leaders: BTreeSet<MemberId>,

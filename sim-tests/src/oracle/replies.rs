@@ -1,7 +1,8 @@
 //! A member responds to each call exactly once, and sends no message to itself.
 //!
 //! A client cannot tell a call that its member has forgotten from one whose response was lost, so
-//! this oracle reads the inputs and outputs of the member's state.
+//! this oracle reads the inputs and outputs of the member's state machine. The cluster is "at rest"
+//! near the end of a run, when it has no faults and no calls.
 //!
 //! | Call | Has its response |
 //! |---|---|
@@ -25,7 +26,8 @@ use super::wrong;
 pub(super) struct Replies {
     read_timeout: Duration,
     write_timeout: Duration,
-    /// The open calls of each running member, with their deadlines.
+    /// The open calls of each running member, with their deadlines. `Time::FAR` means that the
+    /// response must come before the cluster is at rest, and `None` that it is not checked here.
     open: BTreeMap<MemberId, Vec<(Token, Option<Time>)>>,
 }
 
@@ -60,7 +62,7 @@ impl Replies {
         }
     }
 
-    fn check_due(&self, member: MemberId, clock: Time) -> Result<(), String> {
+    fn check_deadlines(&self, member: MemberId, clock: Time) -> Result<(), String> {
         let mut open = self.open.get(&member).into_iter().flatten();
         open.find(|(_, deadline)| deadline.is_some_and(|it| it <= clock)).map_or(
             Ok(()),
@@ -90,9 +92,12 @@ impl Observer for Replies {
             ShellObservation::Emitted { member, output } => {
                 checked = self.check_output(member, output);
             }
-            ShellObservation::Drained { member, clock } => checked = self.check_due(member, clock),
+            ShellObservation::Drained { member, clock } => {
+                checked = self.check_deadlines(member, clock)
+            }
             ShellObservation::AtRest(rest) => {
-                checked = rest.quorum.iter().try_for_each(|it| self.check_due(*it, Time::FAR));
+                checked =
+                    rest.quorum.iter().try_for_each(|it| self.check_deadlines(*it, Time::FAR));
             }
             _ => {}
         }
@@ -113,12 +118,12 @@ mod tests {
         let timeout = Duration::from_secs(5);
         let mut oracle = Replies { read_timeout: timeout, ..Replies::default() };
         oracle.note_input(member, Time::ZERO, &StateInput::Read { token });
-        assert_eq!(oracle.check_due(member, Time::ZERO + timeout / 2), Ok(()));
+        assert_eq!(oracle.check_deadlines(member, Time::ZERO + timeout / 2), Ok(()));
         let forgotten = "member 1 has forgotten to respond to call 7";
-        assert_eq!(oracle.check_due(member, Time::ZERO + timeout), Err(forgotten.into()));
+        assert_eq!(oracle.check_deadlines(member, Time::ZERO + timeout), Err(forgotten.into()));
         let response = StateOutput::ReadReady { token, result: Err(Refusal::Timeout) };
         assert_eq!(oracle.check_output(member, &response), Ok(()));
-        assert_eq!(oracle.check_due(member, Time::FAR), Ok(()));
+        assert_eq!(oracle.check_deadlines(member, Time::FAR), Ok(()));
         let again = "member 1 responds to call 7 again";
         assert_eq!(oracle.check_output(member, &response), Err(again.into()));
     }

@@ -1,4 +1,5 @@
-//! A cluster without calls and leases has done all its duties, and then does almost nothing.
+//! A cluster at rest (without faults, calls and leases) has finished all its background work, and
+//! then does almost nothing.
 //!
 //! | Duty | Done if |
 //! |---|---|
@@ -8,11 +9,13 @@
 //! | proposals and watches | none is pending, and none stays behind |
 //! | a single member | knows that its reads need no barrier |
 //!
-//! From then on, a leader sends one heartbeat to each follower in each interval, and a follower
-//! answers it and reports once a second. Nobody sends, proposes, notes or writes anything else.
-//! The simulator itself waits until the stores are left alone: a compaction may still sweep them.
+//! From then on, a leader sends one heartbeat to each follower in each interval. A follower answers
+//! it, and sends a status report once a second. No member sends, proposes, logs or writes anything
+//! else. The simulator itself waits until writes to the stores have ended, because a compaction may
+//! still be removing records.
 //!
-//! Other oracles compare the facts that this one reads with the log.
+//! This oracle reads the status that members publish (`Facts`). Other oracles check that status
+//! against the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,15 +34,15 @@ use quorate_proto::raftpb::MessageType;
 pub(super) struct AtRest {
     /// The newest facts of each member, and whether its newest revision is compacted.
     shown: BTreeMap<MemberId, (Arc<Facts>, bool)>,
-    /// The rest, from the time at which the last call's messages have arrived.
+    /// The time by which the last call's messages have arrived, and the parameters of the rest.
     rest: Option<(Time, Rest)>,
     /// The regular messages since then, by name, sender and receiver.
     sent: BTreeMap<(&'static str, MemberId, MemberId), u32>,
-    /// Members that have had a watcher behind throughout the rest.
+    /// Members that have had a lagging watcher throughout the rest.
     behind: BTreeSet<MemberId>,
 }
 
-fn objection(what: String) -> Violation {
+fn violation(what: String) -> Violation {
     Violation { verdict: Verdict::Liveness, oracle: "rest", what }
 }
 
@@ -69,7 +72,7 @@ impl AtRest {
         })
     }
 
-    /// The time since the rest has begun, if it has and these members share it.
+    /// The time since the rest began, if it has begun and all these members are in its quorum.
     fn resting(&self, at: Time, members: &[MemberId]) -> Option<(Duration, &Rest)> {
         let (since, rest) = self.rest.as_ref().filter(|(since, _)| *since <= at)?;
         members.iter().all(|it| rest.quorum.contains(it)).then(|| (at.since(*since), rest))
@@ -81,11 +84,12 @@ impl AtRest {
         members: &[MemberId],
         what: impl Fn() -> String,
     ) -> Result<(), String> {
-        let objection = |_| Err(format!("member {} at rest {}", members[0], what()));
-        self.resting(at, members).map_or(Ok(()), objection)
+        let fail = |_| Err(format!("member {} at rest {}", members[0], what()));
+        self.resting(at, members).map_or(Ok(()), fail)
     }
 
-    /// Counts a message that is due once in each interval. Delays may push one more into the rest.
+    /// Counts a message that is sent once in each interval. A message from before the rest may have
+    /// been delayed into it.
     fn count(
         &mut self,
         at: Time,
@@ -142,7 +146,7 @@ impl Observer for AtRest {
             Observation::Finished { .. } => self.check_end(),
             _ => Ok(()),
         };
-        checked.map_err(objection)
+        checked.map_err(violation)
     }
 
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
@@ -169,7 +173,7 @@ impl Observer for AtRest {
             }
             _ => Ok(()),
         };
-        checked.map_err(objection)
+        checked.map_err(violation)
     }
 }
 

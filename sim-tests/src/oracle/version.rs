@@ -18,7 +18,7 @@ use super::wrong;
 const NAME: &str = "version";
 
 /// The cluster's version, and the target of a downgrade that is enabled.
-type DecidedVersions = (Option<Version>, Option<Version>);
+type VersionAndDowngrade = (Option<Version>, Option<Version>);
 
 /// Checks that the cluster version falls only by a downgrade.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ impl Observer for Versions {
 }
 
 impl Versions {
-    /// Checks a proposed version by what its member knew, or may have known already.
+    /// Checks a proposed version against the state that its member had applied, and all later ones.
     fn check(&self, member: MemberId, data: &Bytes) -> Result<(), String> {
         let request = InternalRaftRequest::decode(data.clone()).unwrap_or_default();
         let Some(next) = request.cluster_version_set.and_then(|set| parse(&set.ver)) else {
@@ -66,7 +66,7 @@ impl Versions {
     }
 }
 
-fn is_right((version, downgrade): DecidedVersions, next: Version) -> bool {
+fn is_right((version, downgrade): VersionAndDowngrade, next: Version) -> bool {
     match version {
         Some(version) if next < version => downgrade == Some(next),
         Some(version) if next > version => downgrade.is_none(),

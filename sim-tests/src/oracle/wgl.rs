@@ -14,38 +14,39 @@ use super::linear::difference;
 /// Whether some order explains all replies. Accepts at most 64 operations.
 pub fn is_linearizable(operations: &[Operation]) -> bool {
     assert!(operations.len() <= 64, "a set of operations is one word");
-    let mut search = Search { operations, dead: BTreeSet::new() };
-    search.go(0, &Model::default())
+    let mut search = Search { operations, dead_ends: BTreeSet::new() };
+    search.find_order(0, &Model::default())
 }
 
 struct Search<'a> {
     operations: &'a [Operation],
     /// Sets of executed operations, with the state they led to, from which no order was found.
-    dead: BTreeSet<(u64, String)>,
+    dead_ends: BTreeSet<(u64, String)>,
 }
 
 impl Search<'_> {
-    fn go(&mut self, done: u64, model: &Model) -> bool {
-        let open = |place: usize| done & (1 << place) == 0;
+    /// Whether the remaining operations have a valid order. `done` has a bit for each executed one.
+    fn find_order(&mut self, done: u64, model: &Model) -> bool {
+        let is_pending = |place: usize| done & (1 << place) == 0;
         let places = 0..self.operations.len();
-        let must = |place: usize| self.operations[place].outcome != Outcome::Unknown;
-        if !places.clone().any(|place| open(place) && must(place)) {
+        let has_outcome = |place: usize| self.operations[place].outcome != Outcome::Unknown;
+        if !places.clone().any(|place| is_pending(place) && has_outcome(place)) {
             return true;
         }
-        if !self.dead.insert((done, format!("{model:?}"))) {
+        if !self.dead_ends.insert((done, format!("{model:?}"))) {
             return false;
         }
         let returned = |place: usize| match self.operations[place].outcome {
             Outcome::Unknown => u64::MAX,
             _ => self.operations[place].returned.unwrap_or(u64::MAX),
         };
-        let first = places.clone().filter(|place| open(*place)).map(returned).min();
+        let earliest_return = places.clone().filter(|place| is_pending(*place)).map(returned).min();
         for place in places {
-            if !open(place) || Some(self.operations[place].called) > first {
+            if !is_pending(place) || Some(self.operations[place].called) > earliest_return {
                 continue;
             }
             if let Some(next) = step(&self.operations[place], model)
-                && self.go(done | 1 << place, &next)
+                && self.find_order(done | 1 << place, &next)
             {
                 return true;
             }

@@ -4,7 +4,8 @@ use quorate_core::ids::{ClusterId, MemberId};
 
 pub(super) const MEMBERS: [u64; 3] = [1, 2, 3];
 pub(super) const CLUSTER: ClusterId = ClusterId(0xcdf8_1819_4e3a_8c32);
-/// They are sorted, and too large for an index of the log. Two are negative as signed numbers.
+/// The IDs are sorted, and too large to be mistaken for a log index. Two are negative as signed
+/// numbers.
 const IDS: [u64; 3] = [0x5b1c_07e4_92ad_3f01, 0x9e62_d8b0_41c7_5a02, 0xf3a9_6c15_e80b_d403];
 
 /// The place of a member in an array.

@@ -1,4 +1,5 @@
-//! One real `Replica`, with a log, a model of `State`, and the invariants of a single member.
+//! One real `Replica` (a member's Raft state machine), with a log, a model of `State` (the state
+//! machine that applies entries), and the invariants of a single member.
 //!
 //! ```text
 //!   peers, timer --> Replica --Persist, Cut--> queue --> log, which reports `Persisted`
@@ -6,8 +7,12 @@
 //!                     '------- queue <------'
 //! ```
 //!
-//! The model applies entries at once, and its reports wait. A replica cannot tell that from a state
-//! that applies late. A snapshot has no rows: its metadata is all that a replica sees of it.
+//! The model applies entries at once, and its reports wait in a queue. A replica cannot tell that
+//! from a state machine that applies late. A snapshot has no rows, because a replica sees only its
+//! metadata.
+//!
+//! To "drain" the replica is to execute all its waiting outputs. A "cut" is a compaction of the
+//! log.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -80,9 +85,9 @@ impl Input {
 /// Inputs from one source.
 #[derive(Debug, Hash)]
 pub(super) enum Feed {
-    /// The log writes so many items of its queue, and reports the last batch.
+    /// The log writes this many items of its queue, and reports the last batch.
     Log(usize),
-    /// So many reports of the state arrive.
+    /// This many reports of the state machine arrive.
     State(usize),
     Transport(Vec<Input>),
     /// The member's clock advances to its next timer.
@@ -100,11 +105,11 @@ pub(super) enum Step {
         feed: Feed,
         drains: bool,
     },
-    /// The state proposes this change, or else a write.
+    /// The state machine proposes this change, or a write if there is none.
     Propose(Option<Change>),
     /// The store makes all that is applied durable.
     Sync,
-    /// The process ends after the log has written so many items of its queue.
+    /// The process ends after the log has written `written` items of its queue.
     Crash {
         written: usize,
     },
@@ -122,7 +127,7 @@ pub(super) enum Subject {
 #[derive(Debug, Default)]
 pub(super) struct Effects {
     pub(super) sent: Vec<(u64, Input)>,
-    /// The fingerprints of the values that this member has for these subjects.
+    /// The fingerprint of this member's value for each subject. The cluster compares these.
     pub(super) claims: Vec<(Subject, u64)>,
     pub(super) has_installed: bool,
 }
@@ -137,7 +142,7 @@ pub(super) struct Summary {
     pub(super) applied: LogIndex,
     pub(super) stored: LogIndex,
     pub(super) persisted: LogIndex,
-    /// Voters and learners by the applied entries, as bits.
+    /// The voters and learners after the applied entries, with one bit for each member's number.
     pub(super) members: u8,
 }
 
@@ -150,6 +155,7 @@ enum LogItem {
 #[derive(Debug, Default)]
 pub(super) struct Member {
     id: u64,
+    /// How often the member has started.
     boot: u64,
     now: Time,
     replica: Option<Replica>,
@@ -161,7 +167,8 @@ pub(super) struct Member {
     applied: SnapshotMetadata,
     /// The state's reports, each with the state's position at that time.
     reports: VecDeque<(ToReplica, SnapshotMetadata)>,
-    /// The position of the newest change or snapshot that the replica has taken.
+    /// The snapshot metadata of the newest change or snapshot that the replica has taken. Raft's
+    /// configuration must equal the one in it.
     counted: SnapshotMetadata,
 }
 
@@ -225,7 +232,8 @@ impl Process for Member {
         })
     }
 
-    /// The raft crate hides what it has not handed out yet.
+    /// Until the replica is drained, the raft crate holds outputs that its `Debug` text does not
+    /// show.
     fn is_comparable(&self) -> bool {
         !self.is_undrained
     }
@@ -251,7 +259,8 @@ impl Member {
         self.boot = self.boot + 1;
         self.applied = self.stored.clone();
         self.counted = self.stored.clone();
-        // A log starts over behind a snapshot that only the store had taken before the crash.
+        // If the store had taken a snapshot before the crash and the log had not, the log restarts
+        // after that snapshot.
         let is_other = |it: &Entry| it.index == self.stored.index && it.term != self.stored.term;
         if self.persisted() < self.stored.index || self.disk.log.entries.iter().any(is_other) {
             self.disk
@@ -335,7 +344,8 @@ impl Member {
                     effects.claims.push(claim_position(&metadata));
                     self.log_queue.push_back(LogItem::Cut(metadata));
                 }
-                // Members learn of a change at different times, and answer each other meanwhile.
+                // Members learn of a change at different times, so messages from unknown peers are
+                // normal.
                 ReplicaOutput::Misbehaved { how: Misbehaviour::Stranger, .. }
                 | ReplicaOutput::Note(_) => {}
                 other => return Err(format!("member {id} reports {other:?}").into()),
@@ -347,7 +357,7 @@ impl Member {
     /// Checks that a vote or an acknowledgement would survive a crash.
     fn check_promise(&self, message: &Message) -> Result<(), Violation> {
         let HardState { term, vote, .. } = self.disk.log.hard_state;
-        // Each start takes the term of an installed snapshot, even if the log has not noted it.
+        // Each start adopts the term of an installed snapshot, even if the log has not recorded it.
         let term = term.max(self.stored.term);
         let is_written = match message.r#type() {
             _ if message.reject => return Ok(()),
@@ -451,7 +461,7 @@ impl Member {
     fn apply(&mut self, entry: &Entry, effects: &mut Effects) -> Result<(), Violation> {
         let Entry { index, term, kind, ref data } = *entry;
         effects.claims.push((Subject::Entry(index), fingerprint((term, data))));
-        // An installed snapshot may overtake entries that the replica has not put out yet.
+        // An installed snapshot may already cover entries that the replica hands out later.
         if index <= self.stored.index {
             return Ok(());
         }

@@ -13,7 +13,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::search::{Violation, fingerprint};
 
-/// Deterministic state machines with their shell. The default is a process that was never started.
+/// Deterministic state machines, with the code that feeds them inputs and executes their outputs.
+/// The default is a process that was never started.
 pub(super) trait Process: Debug + Default {
     type Step: Hash;
     /// The part of a step's result that others see.
@@ -24,7 +25,7 @@ pub(super) trait Process: Debug + Default {
     fn run(&mut self, step: &Self::Step) -> Result<Self::Effects, Violation>;
     /// Checks the invariants of a state, and summarizes it.
     fn check(&self) -> Result<Self::Summary, Violation>;
-    /// Whether the `Debug` text has all that matters now. If not, the state equals no other.
+    /// Whether the `Debug` text shows the whole state now. If not, the state equals no other.
     fn is_comparable(&self) -> bool {
         true
     }
@@ -35,13 +36,16 @@ pub(super) trait Process: Debug + Default {
 pub(super) struct StateId(u32);
 
 struct StateRecord<P: Process> {
+    /// The state and the step that first led to this state; `None` for the default.
     origin: Option<(StateId, P::Step)>,
     summary: P::Summary,
 }
 
 pub(super) struct Memo<P: Process> {
     states: Vec<StateRecord<P>>,
+    /// The states, by the hash of their `Debug` text.
     by_text: HashMap<u64, StateId>,
+    /// The result of each step, by the fingerprint of the state and the step.
     transitions: HashMap<u64, (StateId, P::Effects)>,
     /// The result of the last step that ran: the next one usually continues from it.
     live: Option<(StateId, P)>,
@@ -88,7 +92,7 @@ impl<P: Process> Memo<P> {
             let live = self.live.take().filter(|(live, _)| live == id);
             let mut process = live.map_or_else(|| self.rebuild(*id), |(_, process)| process);
             let effects = process.run(&step)?;
-            let next = self.number(&process, (*id, step))?;
+            let next = self.intern(&process, (*id, step))?;
             self.transitions.insert(key, (next, effects));
             self.live = Some((next, process));
         }
@@ -97,7 +101,8 @@ impl<P: Process> Memo<P> {
         Ok(effects)
     }
 
-    fn number(&mut self, process: &P, origin: (StateId, P::Step)) -> Result<StateId, Violation> {
+    /// Returns the ID of the process's state. A new state is checked and gets a new ID.
+    fn intern(&mut self, process: &P, origin: (StateId, P::Step)) -> Result<StateId, Violation> {
         let text = process.is_comparable().then(|| {
             self.text.clear();
             write!(self.text, "{process:?}").expect("a string takes any text");

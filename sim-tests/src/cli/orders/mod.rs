@@ -1,7 +1,10 @@
-//! `quorate-sim orders`: tries every order of inputs that a shell may make, within bounds.
+//! `quorate-sim orders`: tries, within bounds, every order in which an event loop may give inputs
+//! to a member's state machines.
 //!
-//! Seeds sample long runs. This search visits all short ones, so it finds a race that needs two
-//! particular inputs in one drain. `docs/decisions/029-a-search-of-orders.md` has the reasons.
+//! Seeded simulations sample long runs. This search visits all short ones, so it finds a race that
+//! needs two particular inputs before the outputs are next taken. In the default ("prompt") order,
+//! every input is handled without delay; a deviation is one departure from that order, such as a
+//! delay, a loss or a crash. `docs/decisions/029-a-search-of-orders.md` has the reasons.
 
 mod cluster;
 mod disks;
@@ -37,7 +40,7 @@ pub(super) struct OrdersArgs {
 
 /// Searches the orders of each model. The first one that fails decides the result.
 pub(super) fn search_all(args: &OrdersArgs) -> Found {
-    // The default hook prints the place of a panic.
+    // Restore the default hook, which prints where a panic happened.
     drop(std::panic::take_hook());
     std::thread::scope(|scope| {
         // The two smaller searches run beside the large one.
@@ -83,7 +86,8 @@ fn search_replicas(args: &OrdersArgs) -> Found {
     report(searched, "with the change, a snapshot, a crash and a second election")
 }
 
-/// Prints the size and the failure of a search. Some run must be as `covered` says.
+/// Prints the size and the failure of a search. The search also fails if no run ended in the way
+/// that `covered` describes.
 fn report(SearchResult { counts, steps, failure }: SearchResult, covered: &str) -> Found {
     let Counts { states, transitions, ends, covering_ends } = counts;
     say(&format!("  {states} states, {transitions} transitions, {steps} steps of real machines"));

@@ -1,4 +1,5 @@
-//! A search of all runs that deviate from the prompt order at most a given number of times.
+//! A search of all runs that deviate from the default ("prompt") order at most a given number of
+//! times. The model defines which actions are prompt, and which are deviations, such as delays.
 //!
 //! ```text
 //!   no deviation     o--o--o--o--o--o--o     a model may offer several prompt actions
@@ -8,8 +9,9 @@
 //!   two deviations         o  o--o--o
 //! ```
 //!
-//! Each layer is complete before the next one begins. So every state is visited once, and the first
-//! failure has the fewest deviations. The prompt actions are fair: they must lead to an end.
+//! A layer has the states that need the same number of deviations. Each layer is complete before
+//! the next one begins. So every state is visited once, and the first failure has the fewest
+//! deviations. Prompt actions alone must lead to the end of a run.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
@@ -23,7 +25,7 @@ use crate::cli::each_minute::EachMinute;
 
 /// A run with more steps than this counts as endless.
 const STEPS_MAX: usize = 1_000;
-/// States between two looks at the clock.
+/// The number of new states between two checks whether a progress line is due.
 const PROGRESS_STATES: usize = 1 << 16;
 
 /// A broken invariant.
@@ -44,7 +46,7 @@ pub(super) fn require(holds: bool, text: impl FnOnce() -> String) -> Result<(), 
     if holds { Ok(()) } else { Err(text().into()) }
 }
 
-/// Makes a violation of a panic.
+/// Runs `work`, and turns a panic into a violation.
 pub(super) fn catch_panic(work: impl FnOnce() -> Result<(), Violation>) -> Result<(), Violation> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
@@ -63,7 +65,7 @@ pub(super) trait Model {
     type State: Clone + Default + Hash;
     type Action: Copy;
 
-    /// The actions that cost nothing; none at the end of a run.
+    /// The actions that count as no deviation; none at the end of a run.
     fn prompt_actions(&self, state: &Self::State) -> Vec<Self::Action>;
     /// The actions that count as one deviation.
     fn deviations(&self, state: &Self::State) -> Vec<Self::Action>;
@@ -100,6 +102,7 @@ struct Step<A> {
     is_deviation: bool,
     /// The fingerprint of the state before the action.
     from: u64,
+    /// The position of this step in its run, from 1.
     number: usize,
 }
 
@@ -120,7 +123,8 @@ struct Search<'a, M: Model> {
     model: &'a mut M,
     counts: Counts,
     seen: HashSet<u64>,
-    /// The states of this layer, unless it is the last one.
+    /// The states of the current layer, from which the next one deviates. The last layer is not
+    /// kept.
     layer: Vec<ReachedState<M>>,
     deviations_left: u8,
     progress: EachMinute,
@@ -137,13 +141,13 @@ pub(super) fn search<M: Model>(model: &mut M, deviations: u8) -> (Counts, Option
 
 impl<M: Model> Search<'_, M> {
     fn run(&mut self) -> Result<(), Failure> {
-        self.follow(M::State::default(), None)?;
+        self.visit_prompt_runs(M::State::default(), None)?;
         while self.deviations_left > 0 {
             self.deviations_left -= 1;
             for visit in std::mem::take(&mut self.layer) {
                 for action in self.model.deviations(&visit.state) {
                     let (state, path) = self.take(&visit, action, true)?;
-                    self.follow(state, path)?;
+                    self.visit_prompt_runs(state, path)?;
                 }
             }
         }
@@ -151,7 +155,7 @@ impl<M: Model> Search<'_, M> {
     }
 
     /// Visits all new states to which prompt actions lead from this one.
-    fn follow(&mut self, state: M::State, path: Path<M::Action>) -> Result<(), Failure> {
+    fn visit_prompt_runs(&mut self, state: M::State, path: Path<M::Action>) -> Result<(), Failure> {
         let mut open = vec![(state, path)];
         while let Some((state, path)) = open.pop() {
             let visit = ReachedState { fingerprint: fingerprint(&state), state, path };

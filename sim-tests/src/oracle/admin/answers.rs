@@ -1,4 +1,6 @@
 //! Which states of the cluster explain the answer to an administrative call.
+//!
+//! A state "explains" an answer if a correct member in that state could have given the answer.
 
 use std::collections::BTreeSet;
 
@@ -16,19 +18,19 @@ use super::safety::{self, Rules};
 use crate::oracle::cluster::{Cluster, Clusters, parse_version};
 use crate::oracle::member_list::change_of;
 
-/// A call without an outcome, and all that may decide it.
+/// An administrative call that has no outcome yet, and everything that its outcome may depend on.
 #[derive(Debug)]
 pub(super) struct OpenCall {
     pub(super) request: Request,
     pub(super) member: MemberId,
     rules: Rules,
-    /// The newest committed entry at the call.
+    /// The index of the newest committed entry at the time of the call.
     committed: u64,
-    /// The oldest entry by which its member or a leader may decide.
+    /// The lowest applied index at which the called member or a leader may have decided the call.
     pub(super) since: u64,
     /// The leaders that its member has known.
     pub(super) leaders: BTreeSet<Option<MemberId>>,
-    /// The followers, as leaders have known them.
+    /// Each status of the followers (active, caught up) that a leader has had during the call.
     pub(super) followers: Vec<Followers>,
     /// Whether its member was low on disk space, and so may have got no entries.
     pub(super) may_be_paused: bool,
@@ -55,7 +57,8 @@ impl OpenCall {
     }
 
     pub(super) fn is_explained(&self, outcome: &Outcome, clusters: &Clusters) -> bool {
-        // An answer from the log or after a barrier is not older than its call.
+        // An answer that went through the log or waited for a ReadIndex reflects at least the
+        // entries that were committed at the time of the call.
         let current: Vec<&Cluster> = clusters.since(self.committed).collect();
         let mut all = clusters.since(self.since);
         match (&self.request, outcome) {
@@ -108,15 +111,16 @@ impl OpenCall {
             }
             Refusal::TooManyLearners | Refusal::LearnerNotReady | Refusal::Unhealthy => {
                 let change = ConfChange { r#type: kind.into(), node_id: id, ..<_>::default() };
-                let due =
+                let verdict =
                     |followers| safety::check(&change, &cluster.members, followers, self.rules);
-                self.followers.iter().any(|followers| due(followers) == Err(refusal))
+                self.followers.iter().any(|followers| verdict(followers) == Err(refusal))
             }
             _ => true,
         }
     }
 
-    /// Whether the answer to a membership change shows these members, and they have the change.
+    /// Whether the response to a membership change lists the members of `cluster`, and an added or
+    /// updated member has the requested URLs.
     fn explains_change(&self, response: &Response, cluster: &Cluster) -> bool {
         let members = cluster.members.shown();
         let change = change_of(&self.request);
@@ -165,9 +169,9 @@ fn explains_downgrade(ask: &pb::DowngradeRequest, outcome: &Outcome, states: &[&
             refusal @ (Refusal::InvalidDowngradeTargetVersion | Refusal::DowngradeInProcess),
         ) => states.iter().any(|cluster| verdict(cluster) == Err(*refusal)),
         Outcome::Response(Response::Downgrade(answer)) => {
-            let due = target.filter(|_| ask.action() == DowngradeAction::Enable);
+            let expected = target.filter(|_| ask.action() == DowngradeAction::Enable);
             let is_after = |cluster: &&Cluster| {
-                cluster.downgrade == due && cluster.version == parse_version(&answer.version)
+                cluster.downgrade == expected && cluster.version == parse_version(&answer.version)
             };
             let allowed = states.iter().position(|cluster| verdict(cluster).is_ok());
             allowed.is_some_and(|first| states[first..].iter().any(is_after))

@@ -8,10 +8,14 @@
 //!
 //! - Each answer and each refusal of a membership change, a transfer, an alarm or a downgrade is
 //!   right in some state between the call and its answer.
-//! - A view has the members, names, URLs, alarms, version and downgrade of its entry.
+//! - Each view (the immutable state that a member publishes for reads) has the members, names,
+//!   URLs, alarms, version and downgrade that the log defines at the view's applied index.
 //! - A leader proposes only changes that are [safe](safety) by what it knows of its followers, and
-//!   it knows only what it has heard.
+//!   that knowledge agrees with the messages that it has received.
 //! - At each time, the cluster could have been recovered from any one of its members.
+//!
+//! A turn is one pass of a member's event loop. The autopilot is the part of a member that changes
+//! the membership automatically.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,16 +44,17 @@ const NAME: &str = "admin";
 struct RunningMember {
     applied: u64,
     committed: u64,
-    /// The leader that its state knows.
+    /// The leader, as far as the member's state machine has been told.
     leader: Option<MemberId>,
     /// For each peer: this member's clock at its last message, and the last entry it acknowledged.
     heard: BTreeMap<MemberId, (Time, u64)>,
-    /// The followers that its state may have gone by in its last turn with news of them.
+    /// The time of the last turn in which the state machine was told the status of the followers,
+    /// and each status that it may have used in that turn.
     followers: (Time, Vec<Followers>),
     is_disk_low: bool,
     /// The kind and member of each change that its autopilot has asked for in this turn.
     steps: Vec<(i32, u64)>,
-    /// The state with which a view was compared last.
+    /// The index at which the cluster state began that a view was last compared with.
     shown: Option<u64>,
 }
 
@@ -135,6 +140,7 @@ impl Observer for Admin {
             ShellObservation::FollowersKnown { member, followers } => {
                 let (turn, known) = &mut self.member(member).followers;
                 if std::mem::replace(turn, at) < at {
+                    // A new turn begins with the last status of the previous one.
                     known.drain(..known.len().saturating_sub(1));
                 }
                 known.push(followers.clone());
@@ -185,7 +191,8 @@ impl Admin {
         running.into_iter().for_each(|member| self.widen_calls(member));
     }
 
-    /// Lets open calls be explained by what this member knows now, if it may decide them.
+    /// Adds what this member knows now to the possible explanations of the open calls that it may
+    /// decide: its own calls, and all calls if it is the leader.
     fn widen_calls(&mut self, member: MemberId) {
         let Some(running) = self.members.get(&member) else { return };
         for call in self.calls.values_mut() {

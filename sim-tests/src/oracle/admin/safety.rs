@@ -22,7 +22,8 @@ impl Default for Rules {
     }
 }
 
-/// Like [`check`] for a step of the autopilot, after which the active voters must be a quorum.
+/// Like [`check`], for a change that the autopilot (automatic membership management) makes. After
+/// such a change, the active voters must be a quorum.
 pub(super) fn check_step(
     change: &ConfChange,
     list: &MemberList,
@@ -35,7 +36,7 @@ pub(super) fn check_step(
     if 2 * active > voters.len() { Ok(()) } else { Err(Refusal::Unhealthy) }
 }
 
-/// The refusal that a leader with these followers owes to a change, if any.
+/// Returns the refusal that a leader with these followers must give to a change, if any.
 pub(super) fn check(
     change: &ConfChange,
     list: &MemberList,
@@ -50,6 +51,7 @@ pub(super) fn check(
     let active = others.iter().filter(|it| of.active.contains(&MemberId(it.id))).count();
     let demand = |holds: bool, refusal| if holds { Ok(()) } else { Err(refusal) };
     let if_strict = |holds: bool, refusal| demand(holds || !rules.is_strict, refusal);
+    // The quorums of `others` with and without the member that the change names.
     let quorum_with = others.len().div_ceil(2) + 1;
     let quorum_without = others.len() / 2 + 1;
     match change.r#type() {

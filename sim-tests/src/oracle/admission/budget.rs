@@ -1,4 +1,7 @@
 //! How much of one limit is used at one member.
+//!
+//! The oracle cannot always know what the member has counted, so it works with a lower and an upper
+//! bound of the use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +17,8 @@ use super::rate_use::RateUse;
 use crate::history::Logged;
 use crate::model::{Aside, Compaction, Model, Settings};
 
-/// The room that a limit has for a call.
+/// Whether a limit has room for a call. If that is `Uncertain`, the member may admit the call or
+/// not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Headroom {
     None,
@@ -32,11 +36,13 @@ impl Headroom {
     }
 }
 
-/// The indexes of the entries that have granted and ended each lease, in turn.
+/// Follows the committed log to learn when each lease existed.
 #[derive(Debug)]
 pub(super) struct Leases {
     model: Model,
+    /// The number of logged calls that `model` has applied.
     followed: usize,
+    /// For each lease ID, the indexes of the entries that granted and revoked it, alternately.
     changes: BTreeMap<i64, Vec<u64>>,
 }
 
@@ -55,20 +61,22 @@ impl Leases {
         }
     }
 
-    /// The grants and ends of a lease that a member has applied. An odd number says that it exists.
+    /// Counts the grants and revocations of a lease that a member has applied. The lease exists if
+    /// the count is odd.
     fn count_changes(&self, id: i64, facts: &Facts) -> usize {
         self.changes.get(&id).map_or(0, |it| it.partition_point(|at| *at <= facts.applied.get()))
     }
 }
 
+/// The use of one limit at one member.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
     pub(super) limit: Limit,
-    /// The calls that it has admitted, each with the leases of its puts that the member knew.
+    /// The admitted calls by number, each with those leases of its puts that the member knew then.
     admitted: BTreeMap<u64, Vec<i64>>,
     calls: RateUse,
     bytes: RateUse,
-    /// The leases of puts that may have been made, and whether the member surely counts each.
+    /// The leases that completed puts may have used, and whether the member surely counts each one.
     leases: BTreeMap<i64, bool>,
 }
 
@@ -77,6 +85,7 @@ impl Budget {
         Self { limit: limit.clone(), ..Self::default() }
     }
 
+    /// Reserves the most that an admitted call may use.
     pub(super) fn take(&mut self, seen: &Admission<'_>, call: &Call, leases: &Leases) {
         let most = call.most_use(&self.limit);
         let known = most.leases.into_iter().filter(|id| leases.count_changes(*id, seen.facts) > 0);
@@ -86,6 +95,7 @@ impl Budget {
         self.bytes.set_aside(seen.clock, seen.number, most.put_bytes, true);
     }
 
+    /// Replaces the reservation of a call by what its outcome shows that it has used.
     pub(super) fn settle(&mut self, clock: Time, number: u64, call: &Call, outcome: &Outcome) {
         let Some(known) = self.admitted.get(&number) else { return };
         let [least, most] = call.real_use(&self.limit, outcome);
@@ -104,7 +114,8 @@ impl Budget {
         calls.into_iter().chain(bytes).min().unwrap_or(Headroom::Enough)
     }
 
-    /// The room in the bounds for which no call waits.
+    /// The room under the limits on stored bytes, watches and leases. A call that exceeds one of
+    /// these is refused, whereas a call that exceeds a rate may wait.
     pub(super) fn room_in_bounds(
         &self,
         facts: &Facts,
@@ -126,12 +137,13 @@ impl Budget {
         [stored, watches, leases].into_iter().flatten().min().unwrap_or(Headroom::Enough)
     }
 
-    /// The calls that it has admitted, and that have not ended.
+    /// The calls that this limit has admitted, and that have not ended.
     fn pending<'a>(&self, member: &'a RunningMember) -> impl Iterator<Item = &'a Call> {
         member.open.iter().filter(|(number, _)| self.admitted.contains_key(number)).map(|it| it.1)
     }
 
-    /// A member may count a lease or not if its ID was used again, or before the member knew it.
+    /// The room for the leases that a call adds. A lease may or may not be counted if its ID was
+    /// reused, or if a put named it before the member had applied its grant.
     fn room_for_leases(
         &self,
         facts: &Facts,

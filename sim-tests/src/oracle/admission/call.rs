@@ -1,4 +1,5 @@
-//! The part of a call that limits concern, read from its request independently of `core`.
+//! The properties of a call that matter to client limits. They are derived from the request here,
+//! independently of the code in `core`.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -33,9 +34,9 @@ pub(super) struct Call {
     user: String,
     address: Ipv4Addr,
     is_permitted: bool,
-    /// Any call with keys, as a transaction.
+    /// The request in the form of a transaction. It is empty if the call names no keys.
     txn: pb::TxnRequest,
-    /// The sizes of the records whose values it keeps.
+    /// The size of each record whose value a put with `ignore_value` keeps, by key.
     kept_bytes: BTreeMap<Bytes, u64>,
 }
 
@@ -48,7 +49,7 @@ pub(super) struct Use {
     pub(super) leases: Vec<i64>,
 }
 
-/// A comparison, or an operation that is no transaction.
+/// A comparison of a transaction, or one of its operations other than a nested transaction.
 struct Step<'a> {
     key: &'a Bytes,
     end: &'a [u8],
@@ -58,6 +59,7 @@ struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
+    /// Whether the step's whole key range lies within the prefix.
     fn is_inside(&self, prefix: &[u8]) -> bool {
         let mut after = prefix.to_vec();
         while after.pop_if(|byte| *byte == u8::MAX).is_some() {}
@@ -71,7 +73,7 @@ impl<'a> Step<'a> {
     }
 }
 
-/// The steps that a response shows to have run; without a response, all that could.
+/// The steps that ran according to the response. Without a response, all steps that could run.
 fn steps<'a>(txn: &'a pb::TxnRequest, response: Option<&pb::TxnResponse>) -> Vec<Step<'a>> {
     let compared = |it: &'a pb::Compare| Step {
         key: &it.key,
@@ -112,7 +114,7 @@ fn steps_of_branch<'a>(
     all
 }
 
-/// A deletion may also compare and read single keys.
+/// Whether the steps delete keys, and otherwise only compare or read single keys.
 fn is_deletion(steps: &[Step<'_>]) -> bool {
     let deletes = |step: &Step<'_>| matches!(step.operation, Some(RequestDeleteRange(_)));
     steps.iter().any(deletes)
@@ -160,7 +162,8 @@ impl Call {
         matches!(self.kind, Kind::Watch | Kind::ResumedWatch)
     }
 
-    /// Whether it only replaces the key that it compares, which may exceed the stored bytes.
+    /// Whether the call, on success, only puts the one key that it compares. Such a call may be
+    /// admitted beyond the limit on stored bytes.
     pub(super) fn is_rewrite(&self) -> bool {
         let ([compare], [step]) =
             (&self.txn.compare[..], &steps_of_branch(&self.txn.success, None)[..])
@@ -186,7 +189,8 @@ impl Call {
         Some(difference.leading_zeros() >= bits.parse().ok()?)
     }
 
-    /// What a member must set aside for it: the puts of its larger branch, and the leases of both.
+    /// What a member must reserve for the call: the bytes that its larger branch puts, and the
+    /// leases of both branches.
     pub(super) fn most_use(&self, limit: &Limit) -> Use {
         let [success, failure] = [&self.txn.success, &self.txn.failure]
             .map(|branch| self.use_of(limit, steps_of_branch(branch, None)));

@@ -1,19 +1,22 @@
 //! The limits that operators set for clients refuse what they must, and nothing else.
 //!
-//! - Members with one version of the limits have equal limits, which an operator has asked for.
+//! - Members with the same version number of the limits have equal limits, and an operator has
+//!   asked for these limits.
 //! - No call is admitted beyond a limit, except a watch that resumes.
-//! - Beside etcd or a release without limits, the operator can only remove limits.
+//! - While the cluster includes etcd or a release without limits, the operator can only remove
+//!   limits.
 //!
-//! The oracle `fairness` shares these records. It takes what each party has used from the outcomes
-//! of its calls, and permissions from the model.
+//! The oracle `fairness` shares these records. It derives the use of each limit from the outcomes
+//! of calls, and takes permissions from the reference model.
 //!
 //! - A call waits or is refused only for a limit that is in force, matches the call, and is
 //!   reached. Deletions, compactions and renewals match no limit, and one that only reports holds
 //!   nothing back.
-//! - No rate refuses a watch that resumes, or a call that could well wait for it.
+//! - A rate limit never refuses a watch that resumes, or a call for which it would soon have room.
 //!
-//! The stored bytes of a prefix are the member's own figure, which its invariants compare with a
-//! walk over its records. The simulator itself waits until all members have the same version.
+//! The stored bytes of a prefix are taken from the member's published status (`Facts`). The
+//! member's own invariant checks compare that figure with a scan of its records. The simulator
+//! itself waits until all members have the same version of the limits.
 
 mod budget;
 mod call;
@@ -38,7 +41,7 @@ use crate::model::Settings;
 use budget::{Budget, Headroom, Leases};
 use call::{Call, Kind};
 
-/// A call without a deadline can surely wait so long.
+/// A member must be willing to delay a call without a deadline for at least this time.
 const WAIT_WITHOUT_DEADLINE: Duration = Duration::from_secs(4);
 
 /// The oracles `admission` and `fairness`.
@@ -53,13 +56,16 @@ pub(super) struct Admissions {
 /// The calls that a member has admitted since its start.
 #[derive(Debug, Default)]
 struct RunningMember {
-    /// One for each limit that may refuse.
+    /// One budget for each limit that is enforced, and not only reported.
     budgets: Vec<Budget>,
+    /// The admitted calls that have not ended, by number.
     open: BTreeMap<u64, Call>,
     /// The limit for which each call waits, and its sender's user and address.
     waiting: BTreeMap<u64, (String, String, Ipv4Addr)>,
-    /// The calls that have waited, each with its limit, in the order in which they came to it.
+    /// The calls that have waited, each with its limit, in the order in which they reached that
+    /// limit.
     queued: Vec<(u64, String)>,
+    /// The calls that have granted a lease, each with the lease's ID.
     granted: Vec<(i64, Call)>,
 }
 
@@ -125,15 +131,17 @@ impl Admissions {
             return (known == shown).then_some(()).ok_or_else(what);
         }
         self.versions.insert(shown.version(), shown.clone());
-        let is_it =
+        let has_same_limits =
             |it: &Limits| it.list() == shown.list() && it.quota_bytes() == shown.quota_bytes();
-        if *shown == Limits::default() || self.requested.iter().any(is_it) {
+        if *shown == Limits::default() || self.requested.iter().any(has_same_limits) {
             return Ok(());
         }
         Err(format!("member {member} has {shown:?}, which no operator has asked for"))
     }
 }
 
+/// Checks the response to a change of limits. `unaware` names the members that do not support
+/// limits.
 fn check_change(change: &Change, unaware: &[String], is_refused: bool) -> Result<(), String> {
     let must_refuse = match change {
         Change::Remove(_) | Change::QuotaBytes(0) => false,
@@ -171,8 +179,9 @@ impl RunningMember {
         if call.kind == Kind::Exempt {
             return unfair("must never hold such a call back");
         }
-        let is_it = |budget: &&Budget| budget.limit.name == name && call.matches(&budget.limit);
-        let Some(budget) = self.budgets.iter().find(is_it) else {
+        let is_named_limit =
+            |budget: &&Budget| budget.limit.name == name && call.matches(&budget.limit);
+        let Some(budget) = self.budgets.iter().find(is_named_limit) else {
             return unfair("is not in force for it");
         };
         if is_refused && budget.room_in_bounds(seen.facts, call, self, leases) != Headroom::Enough {

@@ -1,8 +1,8 @@
 //! The use of one rate, of calls or of bytes.
 //!
-//! A member must set aside what a call may use before it knows the outcome, and gives the rest back
-//! later. So this record has two views: a limit that has room by the real use must not hold a call
-//! back, and one that has none even after all that was given back must do so.
+//! A member must reserve what a call may use before it knows the outcome, and returns the unused
+//! part later. So there are two lists of amounts. If the limit has room according to `used`, it
+//! must not hold a call back. If it has no room according to `booked`, it must hold the call back.
 
 use std::collections::BTreeMap;
 
@@ -10,23 +10,25 @@ use quorate_core::time::Time;
 
 use super::budget::Headroom;
 
+/// One second, in nanoseconds.
 const SECOND: i128 = 1_000_000_000;
-/// The time by which a member's rounding may move the end of a rate.
+/// The tolerance for a member's rounding of times, in nanoseconds.
 const ROUNDING: i128 = SECOND / 10_000;
 
 #[derive(Debug, Default)]
 pub(super) struct RateUse {
-    /// What calls have used, or may still use.
+    /// An upper bound of the use: the amounts that calls have used or may still use.
     used: Vec<(Time, i128)>,
-    /// The place of each call's first line in `used`.
-    lines: BTreeMap<u64, usize>,
-    /// What the member has surely taken, and what it may have given back.
+    /// The position in `used` of the reservation of each call that is not settled yet.
+    reservations: BTreeMap<u64, usize>,
+    /// A lower bound of the use: what the member has surely reserved, and, as negative amounts, the
+    /// most that it may have returned.
     booked: Vec<(Time, i128)>,
 }
 
 impl RateUse {
     pub(super) fn set_aside(&mut self, now: Time, call: u64, amount: u64, is_sure: bool) {
-        self.lines.insert(call, self.used.len());
+        self.reservations.insert(call, self.used.len());
         self.used.push((now, amount.into()));
         self.booked.extend(is_sure.then_some((now, amount.into())));
     }
@@ -38,8 +40,8 @@ impl RateUse {
 
     /// A call has used between `least` and `most` of what was set aside for it.
     pub(super) fn settle(&mut self, now: Time, call: u64, least: u64, most: u64) {
-        let Some(line) = self.lines.remove(&call) else { return };
-        let set_aside = std::mem::replace(&mut self.used[line].1, most.into());
+        let Some(position) = self.reservations.remove(&call) else { return };
+        let set_aside = std::mem::replace(&mut self.used[position].1, most.into());
         self.booked.push((now, i128::from(least) - set_aside));
     }
 
@@ -49,10 +51,11 @@ impl RateUse {
     }
 }
 
-/// One more fits if no period that ends now then exceeds its share by more than that of `burst`.
-fn fits(lines: &[(Time, i128)], now: Time, per_second: u64, burst: i128) -> bool {
+/// Whether one more unit fits, as in a token bucket: in every period that ends now, the use must
+/// not exceed what the rate allows in that period plus `burst` nanoseconds.
+fn fits(amounts: &[(Time, i128)], now: Time, per_second: u64, burst: i128) -> bool {
     let mut sum = 0;
-    lines.iter().chain([&(now, 1)]).rev().all(|(at, amount)| {
+    amounts.iter().chain([&(now, 1)]).rev().all(|(at, amount)| {
         sum += amount;
         sum * SECOND <= (now.since(*at).as_nanos() as i128 + burst) * i128::from(per_second)
     })

@@ -1,4 +1,4 @@
-//! Requests succeed exactly if the user's permissions allow them (oracle 7).
+//! Requests succeed exactly if the user's permissions allow them.
 //!
 //! ```text
 //!   log:    enable @9    permit u1 @20    token t7.31 for u1 @31    delete u1 @40
@@ -7,17 +7,18 @@
 //! ```
 //!
 //! - A token identifies its user, with the permissions that the member has applied. It is valid
-//!   from its entry on until an entry ends it. A member refuses a token only if it is invalid or if
-//!   the member cannot know it any more.
+//!   from the entry that issued it until an entry ends it. A member refuses a token only if it is
+//!   invalid, or if the member has lost it by a restart or a snapshot.
 //! - A read is answered if and only if the permissions in the state that it reads allow it.
 //! - A request in the log succeeds if and only if the permissions at its entry allow it.
 //! - A request that never reached the log was refused according to permissions that the member had
 //!   in the meantime.
 //!
-//! - A token that nobody uses ends in time, and not before.
+//! - An unused token expires after its TTL, and not before.
 //! - A lease's keys, and changes of watched keys, are only told to a user who may read them.
 //! - A user keeps the password until an entry changes it.
-//! - Members show the users, roles and permissions of their entry, to those who may see them.
+//! - The state that a member publishes for reads (a view) has the users, roles and permissions of
+//!   its applied index, and shows them to those who may see them.
 
 use std::collections::BTreeMap;
 
@@ -70,6 +71,7 @@ struct PendingCall {
 /// Checks that requests succeed exactly if the user's permissions allow them.
 #[derive(Debug, Default)]
 pub struct Rights {
+    /// The reference model's permission checks, applied to each committed entry.
     entry_check: Judged,
     /// State before the first change.
     first: Auth,
@@ -77,9 +79,11 @@ pub struct Rights {
     rights: BTreeMap<u64, Auth>,
     committed: u64,
     tokens: BTreeMap<String, Token>,
-    /// Entry from which on each member knows tokens.
+    /// The index at which each member last started or installed a snapshot. The member may have
+    /// lost the tokens that were issued up to that index.
     knows_from: BTreeMap<MemberId, u64>,
-    /// Auth revision and switch with which a view of each member was compared last.
+    /// The auth revision, and whether auth was enabled, when a view of each member was last
+    /// checked.
     shown: BTreeMap<MemberId, (u64, bool)>,
     token_times: TokenTimes,
     passwords: Passwords,
@@ -157,12 +161,12 @@ impl Observer for Rights {
         let ShellObservation::Published(view) = seen else { return Ok(()) };
         let member = view.facts().member;
         let index = view.facts().applied;
-        let due = at((&self.first, &self.rights), index.0);
-        let state = (due.revision, due.is_enabled);
+        let expected = at((&self.first, &self.rights), index.0);
+        let state = (expected.revision, expected.is_enabled);
         if view.facts().is_fenced || self.shown.insert(member, state) == Some(state) {
             return Ok(());
         }
-        let checked = due.check_shown(&view.facts().auth.auth_store);
+        let checked = expected.check_shown(&view.facts().auth.auth_store);
         checked.map_err(|what| wrong(NAME, format!("member {member} at entry {index}: {what}")))
     }
 }
@@ -306,7 +310,8 @@ impl Rights {
                 check_read_permission(self.at(index), &who, &asked.operation).err()
             }
             (Some(checked), _) if is_answered || refused.is_some() => checked.err(),
-            // It never reached the log: some later permissions must explain the refusal.
+            // The call never reached the log, so the permissions at `index` or later must explain
+            // the refusal.
             (_, Some(refusal)) => {
                 self.was_refused(&who, &asked.operation, index, refusal).then_some(refusal)
             }
@@ -315,17 +320,18 @@ impl Rights {
         if due == refused {
             return Ok(());
         }
-        let [came, due] = [refused, due].map(|refusal| {
+        let [actual, due] = [refused, due].map(|refusal| {
             refusal.map_or_else(|| "allowed".to_owned(), |it| format!("refused as {}", it.name()))
         });
         let Who { user, revision } = who;
-        Err(format!("{came} for user {user:?} of auth revision {revision}, should be {due}"))
+        Err(format!("{actual} for user {user:?} of auth revision {revision}, should be {due}"))
     }
 
     /// Whether any permissions from an entry on explain this refusal before proposal.
     fn was_refused(&self, who: &Who, operation: &Operation, index: u64, refusal: Refusal) -> bool {
         let Operation::Request(request) = operation else { return false };
-        // The keys of a lease at that time are unknown here: only root may always see them.
+        // This oracle does not know which keys the lease had at that time, so it accepts a denial
+        // for every user but root.
         let may_be_denied = matches!(refusal, Refusal::PermissionDenied | Refusal::AuthOldRevision)
             && asks_about_leases(request);
         self.since(index).any(|auth| {
@@ -348,6 +354,7 @@ fn at<'a>((first, rights): (&'a Auth, &'a BTreeMap<u64, Auth>), index: u64) -> &
 
 /// Whether a user may read a key.
 fn may_read(auth: &Auth, user: &str, key: &Bytes) -> bool {
+    // The highest auth revision is never refused as too old.
     let who = Who { user: user.to_owned(), revision: u64::MAX };
     let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
     auth.check_read(&who, &range).is_ok()

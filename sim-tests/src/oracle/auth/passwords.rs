@@ -1,4 +1,5 @@
-//! Passwords: what members compare with that of a login.
+//! Checks that the password hash which a member uses for a login is not empty, and is the same on
+//! all members until an entry changes the password.
 
 use std::collections::{BTreeMap, BTreeSet};
 

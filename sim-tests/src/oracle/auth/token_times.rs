@@ -1,4 +1,5 @@
-//! How long a member must know an unused token, and how long it may.
+//! The time for which a member must accept an unused token, and the time after which it must refuse
+//! the token.
 //!
 //! ```text
 //!   applied, or used        TTL          and an eighth
@@ -6,7 +7,7 @@
 //!                               '- a use in here may come too late to renew it
 //! ```
 //!
-//! Each member counts by itself, with its own clock.
+//! Each member measures these times independently, with its own clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,6 +35,7 @@ pub(super) struct TokenTimes {
     /// The entries that issued tokens.
     issued: BTreeSet<u64>,
     applied: BTreeMap<MemberId, u64>,
+    /// By member, and by the index of the entry that issued the token.
     validities: BTreeMap<(MemberId, u64), Validity>,
 }
 
@@ -42,7 +44,8 @@ impl TokenTimes {
         Self { pace, ..Self::default() }
     }
 
-    fn begin(&self, at: Time) -> Validity {
+    /// The validity of a token that is issued or renewed at this time.
+    fn validity_from(&self, at: Time) -> Validity {
         let ttl = self.pace.token_ttl;
         Validity {
             valid_until: at + self.pace.shortest(ttl),
@@ -58,7 +61,7 @@ impl TokenTimes {
     /// A member applied everything up to an entry.
     pub(super) fn apply(&mut self, at: Time, member: MemberId, index: u64) {
         let before = self.applied.insert(member, index).unwrap_or(0);
-        let validity = self.begin(at);
+        let validity = self.validity_from(at);
         let new = self.issued.range(before + 1..=index.max(before + 1));
         self.validities.extend(new.map(|issued| ((member, *issued), validity)));
     }
@@ -69,16 +72,18 @@ impl TokenTimes {
         self.validities.retain(|(of, _), _| *of != member);
     }
 
-    /// A member's clock may have stood still, and it renewed nothing meanwhile.
+    /// Notes a pause of a member. Its clock may have stood still, and it renewed no token
+    /// meanwhile.
     pub(super) fn pause(&mut self, at: Time, member: MemberId) {
-        let invalid_from = self.begin(at).invalid_from;
+        let invalid_from = self.validity_from(at).invalid_from;
         let validities = self.validities.iter_mut().filter(|((of, _), _)| *of == member);
         validities.for_each(|(_, validity)| {
             *validity = Validity { valid_until: Time::ZERO, invalid_from }
         });
     }
 
-    /// Whether a member may call a token valid, or invalid, now. A valid one was used.
+    /// Whether a member may treat a token as valid, or as invalid, at this time. A token that is
+    /// accepted is also renewed here.
     pub(super) fn allows(
         &mut self,
         at: Time,
@@ -86,7 +91,7 @@ impl TokenTimes {
         issued: u64,
         is_valid: bool,
     ) -> bool {
-        let next = self.begin(at);
+        let next = self.validity_from(at);
         let Some(validity) = self.validities.get_mut(&(member, issued)) else { return true };
         if !is_valid {
             return at >= validity.valid_until;

@@ -1,4 +1,5 @@
-//! Watches of users who may not read all keys.
+//! Checks that a watch delivers only changes of keys that its user may read. A frame is one
+//! response on a watch stream.
 //!
 //! ```text
 //!   revision 8 @30     u1 loses k1 @33     revision 9 @35: put k1
@@ -32,7 +33,8 @@ impl Watches {
         self.created.entry(revision).or_insert(index);
     }
 
-    /// Checks a frame against the permissions before the first change, and after each.
+    /// Follows the streams and checks their frames. `rights` has the initial permissions, and the
+    /// permissions after each entry that changed them.
     pub(super) fn check(
         &mut self,
         seen: &Observation,

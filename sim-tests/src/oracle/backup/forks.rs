@@ -1,9 +1,10 @@
-//! A command returns the state of the cluster that was meant, or refuses; and a restored cluster
-//! uses no revision again.
+//! Checks restores from a bucket that several clusters have written to. A restore command returns
+//! the state of the intended cluster, or refuses. A restored cluster reuses no revision.
 //!
-//! A command that asks a running cluster means that one, or its parent for an earlier state. Any
-//! other must refuse once two clusters have written side by side. It must not refuse if each has
-//! succeeded the one before.
+//! A timeline is the backup of one cluster since it was founded or restored. A command that asks a
+//! running cluster intends that cluster's timeline or, for an earlier state, the timeline that the
+//! cluster was restored from. A command that only has the bucket must refuse if two clusters have
+//! written at the same time. It must not refuse if each cluster was restored from the previous one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,12 +20,12 @@ use quorate_io_sim::world::table::Content;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 
-/// A command, and what it may do.
+/// A restore command, and the results that are correct for it.
 struct Question<'a> {
-    /// The timeline of the cluster that it asks.
+    /// The timeline of the running cluster that the command asks, if it asks one.
     live: Option<u64>,
     wanted: Wanted,
-    /// `None` if it must refuse.
+    /// The store that the command must return; `None` if it must refuse.
     meant: Option<&'a Content>,
     may_refuse: bool,
 }
@@ -73,8 +74,8 @@ fn check_revisions(clusters: &[Cluster]) -> Result<(), String> {
     Ok(())
 }
 
-/// A time and a revision of one state of a cluster, with that state.
-fn within(cluster: &Cluster, state: usize) -> [(Wanted, Option<&Content>); 2] {
+/// A time and a revision that both select this state of a cluster, each paired with its store.
+fn targets_of_state(cluster: &Cluster, state: usize) -> [(Wanted, Option<&Content>); 2] {
     let (since_ms, revision, store) = &cluster.states[state];
     [Wanted::Time(since_ms + 1_000), Wanted::Revision(*revision)].map(|it| (it, Some(store)))
 }
@@ -90,9 +91,9 @@ fn questions_to_clusters(clusters: &[Cluster]) -> Vec<Question<'_>> {
     for cluster in clusters.iter().filter(|it| it.has_backup) {
         let live = Some(cluster.timeline);
         let parent = cluster.parent.map(|it| &clusters[it]).filter(|it| it.has_backup);
-        let earlier = parent.into_iter().flat_map(|it| within(it, 1));
+        let earlier = parent.into_iter().flat_map(|it| targets_of_state(it, 1));
         let ask = |(wanted, meant)| Question { live, wanted, meant, may_refuse };
-        questions.extend(within(cluster, 2).into_iter().chain(earlier).map(ask));
+        questions.extend(targets_of_state(cluster, 2).into_iter().chain(earlier).map(ask));
         match cluster.stopped_ms {
             None => questions
                 .push(Question { may_refuse: false, ..ask((Wanted::Newest, newest(cluster))) }),
@@ -106,21 +107,21 @@ fn questions_to_clusters(clusters: &[Cluster]) -> Vec<Question<'_>> {
 fn questions_to_bucket(clusters: &[Cluster], timelines: usize) -> Vec<Question<'_>> {
     let writers: Vec<_> = clusters.iter().enumerate().filter(|(_, it)| it.has_backup).collect();
     let pairs = || writers.iter().zip(&writers[1..]);
-    let is_in_turn =
+    let is_sequential =
         pairs().all(|((_, a), (_, b))| a.stopped_ms.is_some_and(|it| it < b.states[0].0));
-    let is_line = pairs().all(|((number, _), (_, next))| next.parent == Some(*number));
+    let is_chain_of_restores = pairs().all(|((number, _), (_, next))| next.parent == Some(*number));
     // Older releases may have written another timeline in the run.
     let known: BTreeSet<u64> = writers.iter().map(|(_, it)| it.timeline).collect();
     let has_copy = writers.iter().any(|(_, it)| it.is_copy);
-    let may_refuse = !is_line || has_copy || known.len() < timelines;
+    let may_refuse = !is_chain_of_restores || has_copy || known.len() < timelines;
     let last = (Wanted::Newest, writers.last().and_then(|(_, it)| newest(it)));
-    let wanted = writers.iter().flat_map(|(_, it)| within(it, 2)).chain([last]);
+    let wanted = writers.iter().flat_map(|(_, it)| targets_of_state(it, 2)).chain([last]);
     let ask = |(wanted, meant): (Wanted, Option<_>)| {
-        let has_it = |it: &&(usize, &Cluster)| {
+        let has_revision = |it: &&(usize, &Cluster)| {
             let mut states = it.1.states.windows(2).filter(|it| it[0].1 < it[1].1);
             states.any(|it| wanted == Wanted::Revision(it[1].1))
         };
-        let is_clear = is_in_turn && writers.iter().filter(has_it).count() < 2;
+        let is_clear = is_sequential && writers.iter().filter(has_revision).count() < 2;
         Question { live: None, wanted, meant: meant.filter(|_| is_clear), may_refuse }
     };
     wanted.map(ask).collect()

@@ -1,10 +1,14 @@
-//! Checks the cluster's backup, by the functions that commands use.
+//! Checks the cluster's backup, with the same functions that the restore commands use.
 //!
 //! - `restore`: a restore of a revision that the bucket covers equals the model: keys, history,
 //!   leases and users. At the end of a run, the newest one has all entries, whatever was damaged.
 //!   [`times`] checks the state that a time means, and [`forks`] the choice among clusters.
 //! - `retention`: no deletion takes a state away that the cluster has had within the retention
 //!   time, by the simulator's clock. A full bucket keeps nothing that has expired.
+//!
+//! A timeline is the backup of one cluster since it was founded or restored. It consists of bases
+//! (full copies of the store) and segments (the changes of consecutive entries). A span is a base
+//! and the segments that follow it without a gap.
 
 mod forks;
 mod times;
@@ -28,8 +32,9 @@ use super::wrong;
 use crate::history::Recorder;
 use crate::model::{Model, Settings, equal};
 
-/// Restores in a run, besides the newest state: from the final bucket, and from earlier ones.
+/// The number of random revisions that are restored from the final bucket.
 const FINAL_SAMPLES: u64 = 3;
+/// The number of earlier states of the bucket from which one random revision is restored.
 const EARLIER_BUCKETS_MAX: usize = 3;
 
 /// The oracles `restore` and `retention`.
@@ -37,7 +42,7 @@ const EARLIER_BUCKETS_MAX: usize = 3;
 pub(super) struct Backup {
     /// When the entries up to an index were first committed.
     committed_at: BTreeMap<u64, Time>,
-    /// The bucket before the first deletions.
+    /// The contents of the bucket before each of the first deletions.
     earlier: Vec<Objects>,
 }
 
@@ -152,11 +157,13 @@ impl LoadedTimeline {
     }
 }
 
+/// The index of the last entry of a span.
 fn end(span: &Span) -> u64 {
     span.last().position.index
 }
 
-/// Loads each timeline: older releases may not know how the cluster began.
+/// Loads all timelines. One cluster may have several, because older releases may not know how the
+/// cluster began.
 fn load(objects: &Objects) -> Result<Vec<LoadedTimeline>, String> {
     let bucket = objects.reader();
     let load = |(timeline, contents): (Timeline, Contents)| {
@@ -169,7 +176,8 @@ fn load(objects: &Objects) -> Result<Vec<LoadedTimeline>, String> {
     all.map_err(|fault| fault.to_string())
 }
 
-/// Checks that the newest state is that of the recovered member, not that of the history it left.
+/// Checks that the newest state in the backup is that of the recovered member, and not one that the
+/// recovery discarded.
 fn check_recovered(objects: &Objects, applied: u64, time_ms: u64) -> Result<(), String> {
     let bucket = objects.reader();
     let newest = |it: &LoadedTimeline| {
@@ -182,7 +190,8 @@ fn check_recovered(objects: &Objects, applied: u64, time_ms: u64) -> Result<(), 
     Err(format!("a member has recovered at entry {applied}, but the newest states are {points:?}"))
 }
 
-/// Checks that the oldest object is not one that a base has replaced since before the cutoff.
+/// Checks that a full bucket has deleted its oldest object, if a base from before the cutoff makes
+/// that object unnecessary.
 fn check_freed(objects: &Objects, timeline: u64, cutoff_ms: u64) -> Result<(), String> {
     let timelines = load(objects)?;
     let Some(loaded) = timelines.iter().find(|it| it.timeline.id == timeline) else {
@@ -206,7 +215,8 @@ fn check_freed(objects: &Objects, timeline: u64, cutoff_ms: u64) -> Result<(), S
     }
 }
 
-/// Checks that the entries from `promised` on that could be restored still can be.
+/// Checks that a deletion leaves all entries from index `promised` on restorable that were so
+/// before.
 fn check_kept(before: &Objects, after: &Objects, promised: u64) -> Result<(), String> {
     let ranges = |objects| -> Result<Vec<(u64, u64)>, String> {
         let spans = load(objects)?.into_iter().flat_map(|it| it.catalog.spans);
@@ -230,7 +240,8 @@ fn compare_all(mut all: Vec<Restored>, truth: &Recorder, settings: Settings) -> 
     let mut log = truth.log().iter().peekable();
     let newest = all.last().map(|it| it.point).unwrap_or_default();
     for restored in all {
-        // Had the backup ended here, clients would have seen the later revisions.
+        // If the backup had ended at this point, clients would still have seen the later revisions.
+        // So a restore must raise the revision past them.
         if raised_revision(restored.point, newest.time_ms) < newest.revision {
             return Err(format!("revision {} is used again after a restore", newest.revision));
         }
@@ -261,10 +272,11 @@ fn compare(restored: Restored, model: &Model) -> Result<(), String> {
     let keys = [&found, model].map(|it| it.live(&all, &all, i64::MAX));
     equal("the list of keys", &keys[0], &keys[1])?;
     equal("the list of leases and their TTLs", leases(&found), leases(model))?;
-    let due = model.hash(model.compacted(), model.revision()).filter(|_| history == History::Kept);
-    due.map_or(Ok(()), |due| {
+    let expected =
+        model.hash(model.compacted(), model.revision()).filter(|_| history == History::Kept);
+    expected.map_or(Ok(()), |expected| {
         let hash = Mvcc::open(Arc::new(rows)).ok().and_then(|kv| kv.view().hash(0).ok());
-        equal("the hash of past versions", hash.map(|it| it.hash), Some(due))
+        equal("the hash of past versions", hash.map(|it| it.hash), Some(expected))
     })
 }
 

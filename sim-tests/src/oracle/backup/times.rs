@@ -1,4 +1,5 @@
-//! A time means the state that a leader had when its clock showed that time.
+//! Checks restores to a point in time. A time selects the state that a leader had when its clock
+//! showed that time.
 //!
 //! | Result | Is right if |
 //! |---|---|
@@ -7,6 +8,11 @@
 //! | a state with a warning | it has all that a leader had at the named time, a moment before |
 //! | several states | the time has occurred several times |
 //! | a refusal | no leader was healthy then, or the state of one is not in the bucket |
+//!
+//! A stretch is the simulator's record of what one leader had applied at each time of its clock. In
+//! the backup, a segment is an object with the changes of consecutive entries, a span is a full
+//! copy and the segments that follow it without a gap, and a heartbeat is an object by which a
+//! leader confirms that the backup is complete up to a time.
 
 use std::ops::RangeInclusive;
 
@@ -18,29 +24,33 @@ use quorate_io_sim::world::times::Stretch;
 
 use super::{LoadedTimeline, end, load};
 
-/// The times that are looked up in a run, and those of them whose rows are compared.
+/// The number of times that are looked up in a run.
 const SAMPLES: u64 = 24;
+/// The number of these times whose state is also restored, to compare its rows.
 const RESTORED_MAX: usize = 1;
-/// A leader that stays healthy for so long after a time has vouched for it.
+/// A leader that stays healthy for this long after a time has confirmed that time in the backup.
 const VOUCHED_AFTER_MS: u64 = 10_000;
 
 /// A moment at which a leader's clock showed the time.
 #[derive(Debug)]
 struct Moment {
+    /// The indexes that the leader may have had applied at that moment.
     entries: RangeInclusive<u64>,
-    /// The revision after the last of them, if a span has them and shows when they were replaced.
+    /// The revision after the last of these entries, if a span covers them and the entry that
+    /// follows them, if there is one.
     revision: Option<i64>,
     is_healthy: bool,
 }
 
 impl Moment {
-    /// Whether a restore must find its state.
-    const fn is_due(&self) -> bool {
+    /// Whether a restore must find the state of this moment.
+    const fn must_be_found(&self) -> bool {
         self.is_healthy && self.revision.is_some()
     }
 }
 
-/// The state that was found, and the warning with it.
+/// The state that was found and, if it comes with a warning, the time up to which the backup is
+/// known to be complete.
 type Answer = Result<(Point, Option<u64>), NotFound>;
 
 /// Looks times up in the final bucket, and returns some of the states.
@@ -81,7 +91,7 @@ pub(super) fn check(
                 Ok(state) => restored.push(state),
                 // Such an object can also end a period earlier, or lead to a later leader's copy.
                 Err(NotFound::Unknown(..) | NotFound::Uncovered)
-                    if is_harmed && !moments.iter().any(Moment::is_due) => {}
+                    if is_harmed && !moments.iter().any(Moment::must_be_found) => {}
                 Err(why) => return Err(format!("the restore of {wanted:?} fails: {why:?}")),
             }
         }
@@ -90,16 +100,18 @@ pub(super) fn check(
 }
 
 impl LoadedTimeline {
-    /// Whether a time long after a heartbeat has only a warning. Objects from before the first
-    /// heartbeat cannot be told from those of an earlier release, which must have that.
+    /// Whether a time long after a heartbeat gets a state with a warning instead of a refusal.
+    /// States from before the first heartbeat are exempt: they look like those of an earlier
+    /// release, for which the warning is correct.
     fn is_stale(&self, answer: &Answer, time_ms: u64) -> bool {
         let Ok((point, Some(until))) = answer else { return false };
         let first = self.contents.heartbeats.first().map(|it| it.first.position);
         first.is_some_and(|first| first <= point.position) && until + HEARTBEAT_GRACE_MS < time_ms
     }
 
-    /// Whether a span has `entry` from a later leader, because other segments do not lead to it.
-    /// They were lost with a disk, or were merged with those of a leader without a heartbeat.
+    /// Whether a span has `entry` only in a later leader's segment, because the other segments do
+    /// not reach that entry. They were lost with a disk, or were merged with those of a leader
+    /// without a heartbeat.
     fn has_only_later_copy(&self, stretch: &Stretch, entry: u64) -> bool {
         let entries =
             |name: &Name| name.after().map(|after| after.index + 1..=name.last.position.index);
@@ -150,43 +162,43 @@ fn moments(
     stretches.iter().enumerate().filter_map(moment).collect()
 }
 
-/// Whether the bucket lacks the times of a leader that had a state between these two, and no other
-/// leader has vouched for the time.
+/// Whether the bucket lacks the times of a leader that had a state between `first` and `last`, and
+/// no other leader has confirmed the time.
 fn is_rightly_uncertain((first, last): (Point, Point), moments: &[Moment]) -> bool {
     let is_named = |moment: &Moment| {
         first.position.index <= *moment.entries.end()
             && *moment.entries.start() <= last.position.index
     };
     let mut lacking = moments.iter().filter(|moment| moment.revision.is_none());
-    lacking.any(is_named) && !moments.iter().any(Moment::is_due)
+    lacking.any(is_named) && !moments.iter().any(Moment::must_be_found)
 }
 
 fn is_right(answer: &Answer, moments: &[Moment], stretches: &[&Stretch], time_ms: u64) -> bool {
-    let mut due = moments.iter().filter(|it| it.is_due());
+    let mut required = moments.iter().filter(|it| it.must_be_found());
     match answer {
         Ok((point, None)) => {
             let index = point.position.index;
             let had_it = |it: &Moment| it.entries.contains(&index);
             moments.iter().any(had_it)
-                && due.all(|it| had_it(it) || it.revision == Some(point.revision))
+                && required.all(|it| had_it(it) || it.revision == Some(point.revision))
         }
         Ok((point, Some(until))) => {
             let mut then = stretches.iter().filter_map(|it| it.applied_at(*until));
             let mut steps = stretches.iter().flat_map(|it| &it.applied);
-            due.next().is_none()
+            required.next().is_none()
                 && *until < time_ms
                 && steps.any(|(ms, index)| *ms <= time_ms && *index >= point.position.index)
                 && then.any(|entries| *entries.start() <= point.position.index)
         }
         Err(NotFound::Ambiguous(_)) => moments.len() > 1,
-        Err(NotFound::Unknown(..)) => due.next().is_none(),
+        Err(NotFound::Unknown(..)) => required.next().is_none(),
         Err(NotFound::Uncovered) => {
             // A time with two states must be refused anyway. The bucket may have the last changes
             // of a failing leader only from the next one, so it cannot name both.
-            let is_unnamed = |it: &Moment, due: &Moment| {
-                it.revision.is_none() || (!it.is_healthy && it.revision != due.revision)
+            let is_unnamed = |it: &Moment, required: &Moment| {
+                it.revision.is_none() || (!it.is_healthy && it.revision != required.revision)
             };
-            due.next().is_none_or(|due| moments.iter().any(|it| is_unnamed(it, due)))
+            required.next().is_none_or(|required| moments.iter().any(|it| is_unnamed(it, required)))
         }
         Err(_) => false,
     }

@@ -1,4 +1,8 @@
-//! Members that raise an alarm, stop serving, or send their clients away.
+//! Checks that a member has a cause when it raises an alarm, stops serving because its data is
+//! corrupt (is "fenced"), or sends its clients away (is "unfit").
+//!
+//! A fault excuses such an outcome for a limited time: until then, the outcome is no violation.
+//! `GroundTruth::at` returns the end of that time.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +23,7 @@ use super::truth::GroundTruth;
 pub(super) struct Alarms {
     /// The member and the kind of each alarm that a client has asked for.
     requested: BTreeSet<(u64, i32)>,
-    /// A member proposes these again after an election.
+    /// The alarm proposals that were checked already. A member repeats them after an election.
     proposed: BTreeSet<RequestId>,
 }
 
@@ -64,21 +68,21 @@ fn check_alarm(
     let kind = alarm.alarm();
     // A proposal waits for a leader until it times out.
     let waited = truth.timers.pace.longest(truth.config.write_timeout());
-    let until = match kind {
+    let excused_until = match kind {
         AlarmType::Corrupt => truth.at(subject, Effect::Fence),
         _ if subject == proposer => truth.at(proposer, Effect::QuotaAlarm),
         _ if !truth.has_had_full_disk => Time::ZERO,
         _ => truth.short_of_space() + truth.timers.longest(REPORT_MAX),
     };
     let hindered = truth.at(proposer, Effect::Delay).max(truth.at(proposer, Effect::NoLeader));
-    let may_have_waited = until > Time::ZERO && hindered >= until;
-    if now <= until || (may_have_waited && now <= until + waited) {
+    let may_have_waited = excused_until > Time::ZERO && hindered >= excused_until;
+    if now <= excused_until || (may_have_waited && now <= excused_until + waited) {
         return Ok(());
     }
     Err(format!("member {proposer} raises the alarm {kind:?} for {subject}"))
 }
 
-/// Checks a member's verdict on itself.
+/// Checks that a member which reports itself as corrupt or unfit has a cause for that.
 pub(super) fn check_note(truth: &GroundTruth, now: Time, id: MemberId, note: &Note) -> CheckResult {
     match note {
         Note::Fenced { why } if truth.at(id, Effect::Fence) < now => {

@@ -1,4 +1,7 @@
-//! Calls that wait, and calls that are refused.
+//! Checks that each call which waits or is refused has a cause, such as a fault.
+//!
+//! A cause excuses an outcome for a limited time: until then, the outcome is no violation.
+//! `Time::FAR` means excused indefinitely, and `Time::ZERO` means not excused.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +24,7 @@ use super::waits::{Elapsed, batch_delay};
 const KEY_BYTES: u64 = 256;
 const LEASE_BYTES: u64 = 64;
 
-/// The way that a call takes through a cluster.
+/// The path that a call takes through a cluster, which decides what can delay it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CallPath {
     Write,
@@ -37,27 +40,29 @@ enum CallPath {
 struct Call {
     member: MemberId,
     called_at: Time,
-    way: CallPath,
+    path: CallPath,
     needs_space: bool,
-    /// Since when its member's state has had it without answering.
+    /// Since when the member's state machine has had the call without answering it.
     waits_since: Option<Time>,
-    /// Whether its proposal may be lost. Only a new leader shows that to its member.
+    /// Whether the call's proposal may be lost. The member notices such a loss only when there is a
+    /// new leader.
     may_be_lost: bool,
     /// Whether a snapshot may have covered its entry, which then has no answer.
     may_be_skipped: bool,
-    /// The objection to a renewal. It is void if the lease had run out, and awaited its end. An
-    /// election or a grant can revive such a lease.
-    objection: Option<String>,
+    /// The violation to report if this renewal, which has waited too long, succeeds in the end. The
+    /// wait is correct if the lease had expired and was about to be revoked. An election or a grant
+    /// can revive such a lease, so both clear this field.
+    pending_violation: Option<String>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Calls {
     open: BTreeMap<Token, Call>,
-    /// The most proposals that each member may wait for.
+    /// For each member, an upper bound of the number of its unanswered proposals.
     pending: BTreeMap<MemberId, usize>,
 }
 
-fn way_of(operation: &Operation) -> CallPath {
+fn path_of(operation: &Operation) -> CallPath {
     let Operation::Request(request) = operation else { return CallPath::Read };
     match request {
         Request::Compact(compaction) if compaction.physical => CallPath::PhysicalCompaction,
@@ -94,23 +99,24 @@ fn bytes_needed(request: &Request) -> u64 {
 }
 
 impl Call {
-    fn new(member: MemberId, called_at: Time, way: CallPath) -> Self {
-        let (needs_space, waits_since, may_be_lost, may_be_skipped, objection) = Default::default();
+    fn new(member: MemberId, called_at: Time, path: CallPath) -> Self {
+        let (needs_space, waits_since, may_be_lost, may_be_skipped, pending_violation) =
+            Default::default();
         Self {
             member,
             called_at,
-            way,
+            path,
             needs_space,
             waits_since,
             may_be_lost,
             may_be_skipped,
-            objection,
+            pending_violation,
         }
     }
 
-    /// The time until which the world explains that it waits.
+    /// The time until which faults excuse that this call waits.
     fn hindered_until(&self, truth: &GroundTruth) -> Time {
-        let effects: &[Effect] = match self.way {
+        let effects: &[Effect] = match self.path {
             CallPath::Read | CallPath::LeaseQuery => &[Effect::Delay, Effect::Retry],
             CallPath::Renewal => &[Effect::Delay, Effect::Retry, Effect::LateExpiry],
             _ if self.may_be_lost || self.may_be_skipped => return Time::FAR,
@@ -122,7 +128,7 @@ impl Call {
         truth.serving(self.member, effects)
     }
 
-    /// The time until which the world explains this refusal.
+    /// The time until which faults excuse a refusal of this call for this reason.
     fn excused_until(&self, truth: &GroundTruth, reason: Reason) -> Time {
         let at_leader = |effect| truth.leader.map_or(Time::FAR, |leader| truth.at(leader, effect));
         let any_member = || {
@@ -140,15 +146,15 @@ impl Call {
                 truth.short_of_space() + truth.timers.longest(REPORT_MAX)
             }
             Effect::Delay => self.hindered_until(truth).max(truth.at(self.member, Effect::Backlog)),
-            Effect::Unhealthy if self.way == CallPath::Admin => any_member(),
-            Effect::TooManyRequests if matches!(self.way, CallPath::Admin | CallPath::Renewal) => {
+            Effect::Unhealthy if self.path == CallPath::Admin => any_member(),
+            Effect::TooManyRequests if matches!(self.path, CallPath::Admin | CallPath::Renewal) => {
                 at_leader(effect).max(truth.leadership.1)
             }
             // The refusal may be that of an earlier leader.
-            Effect::Corrupt if matches!(self.way, CallPath::LeaseQuery | CallPath::Renewal) => {
+            Effect::Corrupt if matches!(self.path, CallPath::LeaseQuery | CallPath::Renewal) => {
                 truth.anywhere(effect)
             }
-            Effect::NoLeader if matches!(self.way, CallPath::LeaseQuery | CallPath::Renewal) => {
+            Effect::NoLeader if matches!(self.path, CallPath::LeaseQuery | CallPath::Renewal) => {
                 truth.members.keys().map(|id| truth.at(*id, effect)).fold(Time::ZERO, Time::max)
             }
             _ => Time::ZERO,
@@ -167,7 +173,7 @@ impl Call {
 }
 
 impl Calls {
-    fn at(&mut self, member: MemberId) -> impl Iterator<Item = &mut Call> {
+    fn calls_at(&mut self, member: MemberId) -> impl Iterator<Item = &mut Call> {
         self.open.values_mut().filter(move |call| call.member == member)
     }
 
@@ -179,24 +185,24 @@ impl Calls {
     ) -> CheckResult {
         match seen {
             Observation::Called { call, member, operation, .. } => {
-                self.open.insert(Token(call.0), Call::new(*member, now, way_of(operation)));
+                self.open.insert(Token(call.0), Call::new(*member, now, path_of(operation)));
             }
             Observation::Returned { call, outcome, .. } => {
                 let Some(open) = self.open.remove(&Token(call.0)) else { return Ok(()) };
                 return match outcome {
                     Outcome::Refused(refusal) => open.check_refusal(truth, Token(call.0), *refusal),
                     Outcome::Response(Response::LeaseKeepAlive(renewed)) if renewed.ttl > 0 => {
-                        open.objection.map_or(Ok(()), Err)
+                        open.pending_violation.map_or(Ok(()), Err)
                     }
                     _ => Ok(()),
                 };
             }
             Observation::Stopped { member, .. } => {
-                self.at(*member).for_each(|call| call.waits_since = None);
+                self.calls_at(*member).for_each(|call| call.waits_since = None);
             }
             Observation::Role { member, role } if role.term > truth.term_of(*member) => {
-                self.at(*member)
-                    .for_each(|call| (call.may_be_lost, call.objection) = (false, None));
+                self.calls_at(*member)
+                    .for_each(|call| (call.may_be_lost, call.pending_violation) = (false, None));
             }
             _ => {}
         }
@@ -215,11 +221,11 @@ impl Calls {
                 ..
             } => _ = self.open.entry(*token).and_modify(|call| call.waits_since = None),
             ShellObservation::Troubled { member, trouble: Trouble::LostProposal, .. } => {
-                self.at(member).for_each(|call| call.may_be_lost = true);
+                self.calls_at(member).for_each(|call| call.may_be_lost = true);
             }
             ShellObservation::Noted { note: Note::ProposalsExpired { from, .. }, .. } => {
                 // Only a write that was held up may expire.
-                for call in self.at(*from) {
+                for call in self.calls_at(*from) {
                     call.may_be_lost |= call.hindered_until(truth) >= call.called_at;
                 }
             }
@@ -247,7 +253,8 @@ impl Calls {
     fn note_pending(&mut self, truth: &mut GroundTruth, now: Time, id: MemberId, pending: usize) {
         self.pending.insert(id, pending);
         let room = truth.config.tight_limits.bound(TightLimit::PendingRequests, usize::MAX);
-        // One turn may add as many requests as it answers.
+        // Half of the limit is enough, because one pass of the event loop may add as many requests
+        // as it answers.
         truth.set(now, id, Cause::Overload, pending >= room / 2);
     }
 
@@ -261,12 +268,12 @@ impl Calls {
         match input {
             StateInput::Read { token } => {
                 let Some(call) = self.open.get_mut(token) else { return };
-                call.way = CallPath::Read;
+                call.path = CallPath::Read;
                 call.waits_since = Some(now);
             }
             StateInput::Request { token, request, .. } => {
                 if matches!(request, Request::LeaseGrant(grant) if grant.id != 0) {
-                    self.open.values_mut().for_each(|call| call.objection = None);
+                    self.open.values_mut().for_each(|call| call.pending_violation = None);
                 }
                 let needed = bytes_needed(request);
                 let used = truth.members.get(&id).map_or(0, |member| member.store_bytes);
@@ -278,7 +285,9 @@ impl Calls {
                 call.waits_since = Some(now);
             }
             StateInput::CallEnded { token } => _ = self.open.remove(token),
-            StateInput::Installed { .. } => self.at(id).for_each(|call| call.may_be_skipped = true),
+            StateInput::Installed { .. } => {
+                self.calls_at(id).for_each(|call| call.may_be_skipped = true)
+            }
             _ => {}
         }
     }
@@ -287,35 +296,35 @@ impl Calls {
         for (token, call) in &mut self.open {
             let Some(since) = call.waits_since else { continue };
             let member = call.member;
-            let way = call.way;
+            let path = call.path;
             if truth.at(member, Effect::Delay) >= elapsed.now {
                 continue;
             }
-            let mut due = since.max(call.hindered_until(truth));
+            let mut deadline = since.max(call.hindered_until(truth));
             // The leader asks its fastest followers first, and one of them may have failed.
-            let may_detour = due < elapsed.now && truth.anywhere(Effect::Delay) >= since;
+            let may_detour = deadline < elapsed.now && truth.anywhere(Effect::Delay) >= since;
             if may_detour {
-                due += batch_delay(truth).max(truth.timers.longest(DETOUR_MAX));
+                deadline += batch_delay(truth).max(truth.timers.longest(DETOUR_MAX));
             }
             // Batches may fill a tiny window of appends, again and again. On a detour, the entries
             // that did not fit into a tiny append likewise wait for the next batch.
             let may_leave_entries = may_detour && truth.is_tiny(TightLimit::AppendBytes);
             if truth.is_tiny(TightLimit::AppendsInFlight) || may_leave_entries {
-                due = due.max(elapsed.idle_since) + batch_delay(truth);
+                deadline = deadline.max(elapsed.idle_since) + batch_delay(truth);
             }
-            if way == CallPath::PhysicalCompaction && truth.is_tiny(TightLimit::CompactedKeys) {
-                due = due.max(elapsed.idle_since);
+            if path == CallPath::PhysicalCompaction && truth.is_tiny(TightLimit::CompactedKeys) {
+                deadline = deadline.max(elapsed.idle_since);
             }
-            if !elapsed.is_late(truth, member, due) {
+            if !elapsed.is_late(truth, member, deadline) {
                 continue;
             }
             let ms = elapsed.ms_since(since);
             let what =
-                format!("call {} ({way:?}) has waited at member {member} for {ms} ms", token.0);
-            if way != CallPath::Renewal {
+                format!("call {} ({path:?}) has waited at member {member} for {ms} ms", token.0);
+            if path != CallPath::Renewal {
                 return Err(what);
             }
-            call.objection.get_or_insert(what);
+            call.pending_violation.get_or_insert(what);
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Watch events that leave their member late.
 //!
-//! An event is due when its member has applied it, its watch exists, and its stream has room.
+//! An event must be sent as soon as its member has applied it, its watch exists, and its stream has
+//! room. A later event is a violation, unless a fault at the member explains the delay.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +15,16 @@ use super::table::Effect;
 use super::truth::GroundTruth;
 use super::waits::Elapsed;
 
-/// An old event may also be a wrong one, which is worse. So the oracle `watch` sees it first.
+/// How long the report of a late event is deferred. The event may also be a wrong one, which is
+/// worse, so the oracle `watch` must get to see it first.
 const DELIVERY_MAX: Duration = Duration::from_millis(200);
 
+/// The state of all watch streams of one member.
 #[derive(Debug, Default)]
 struct Hub {
     revision: i64,
-    /// Its revision when the world was last idle and nothing hindered it, and that time.
+    /// The member's revision when the simulation was last idle and no fault delayed the member's
+    /// events, and that time.
     settled: (i64, Time),
     /// When each stream last got a request or room.
     streams: BTreeMap<StreamId, Time>,
@@ -29,8 +33,8 @@ struct Hub {
 #[derive(Debug, Default)]
 pub(super) struct Events {
     hubs: BTreeMap<MemberId, Hub>,
-    /// The first objection, and when it counts.
-    objection: Option<(Time, String)>,
+    /// The time at which to report the first late event, and its description.
+    pending_violation: Option<(Time, String)>,
 }
 
 impl Events {
@@ -40,7 +44,9 @@ impl Events {
                 hub.settled = (hub.revision, elapsed.idle_since);
             }
         }
-        self.objection.take_if(|(at, _)| *at <= elapsed.now).map_or(Ok(()), |(_, what)| Err(what))
+        self.pending_violation
+            .take_if(|(at, _)| *at <= elapsed.now)
+            .map_or(Ok(()), |(_, what)| Err(what))
     }
 
     pub(super) fn follow_shell(&mut self, now: Time, seen: &ShellObservation<'_>) {
@@ -67,7 +73,7 @@ impl Events {
                     let what = format!(
                         "member {member} sent revision {revision} to stream {stream} {ms} ms late"
                     );
-                    self.objection.get_or_insert((now + DELIVERY_MAX, what));
+                    self.pending_violation.get_or_insert((now + DELIVERY_MAX, what));
                 }
             }
             _ => {}

@@ -1,4 +1,9 @@
-//! Until when each kind of bad outcome is excused at each place.
+//! Records until when each kind of bad outcome is excused at each member, on each link and in the
+//! whole cluster.
+//!
+//! A cause (usually a fault) excuses an effect (a delay, a refusal, an election) if a row of `ROWS`
+//! says so. The effect is then no violation while the cause holds, and for that row's time
+//! afterwards.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,11 +14,12 @@ use quorate_core::time::{Duration, Time};
 use super::table::{Cause, EFFECTS, Effect, ROWS, Span};
 use crate::oracle::liveness::Pace;
 
-/// The number of past causes that a failure names, and the age of the oldest.
+/// A violation's message names at most this many past causes, and none that is older than
+/// `NAMED_AGE_MAX`.
 const NAMED_MAX: usize = 6;
 const NAMED_AGE_MAX: Duration = Duration::from_secs(3);
 
-/// The part of the world that a cause concerns.
+/// The part of the simulated cluster that a cause concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Place {
     Cluster,
@@ -71,13 +77,14 @@ impl Timers {
     }
 }
 
+/// The causes at one place.
 #[derive(Debug, Default)]
 struct Record {
     /// The causes that hold until further notice, one bit each.
     lasting: u64,
     /// The latest end of each other cause.
     ends: BTreeMap<Cause, Time>,
-    /// The time until which these excuse each effect.
+    /// The time until which the causes in `ends` excuse each effect.
     until: [Time; EFFECTS],
 }
 
@@ -85,7 +92,7 @@ struct Record {
 #[derive(Debug, Default)]
 pub(super) struct Excuses {
     records: BTreeMap<Place, Record>,
-    /// The time of each row.
+    /// For each row of `ROWS`, how long it still excuses its effects after its cause has ended.
     lingers: Vec<Duration>,
     /// The causes of each effect, one bit each.
     causes: [u64; EFFECTS],
@@ -139,7 +146,7 @@ impl Excuses {
         }
     }
 
-    /// Names the newest causes, for a reader who looks for the one that is missing.
+    /// Lists the newest causes for a violation's message, to help find a missing row of the table.
     pub(super) fn describe(&self, now: Time, matters: impl Fn(MemberId) -> bool) -> String {
         let mut all = Vec::new();
         let records = self.records.iter().filter(|(place, _)| match **place {
@@ -151,7 +158,7 @@ impl Excuses {
             let mut ends = record.ends.clone();
             let lasting = ROWS.iter().filter(|row| record.lasting & bit(row.0) != 0);
             ends.extend(lasting.map(|row| (row.0, now)));
-            // These are no trouble.
+            // These two are normal conditions and not faults.
             ends.retain(|cause, _| !matches!(cause, Cause::NoWatchers | Cause::RulesOfEtcd));
             all.extend(ends.into_iter().map(|(cause, end)| (now.since(end), cause, place)));
         }

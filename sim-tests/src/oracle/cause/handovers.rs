@@ -1,5 +1,7 @@
 //! The target and the rate of handovers, as in `docs/internals/member.md` under "A slow leader".
 //!
+//! A handover is a transfer of leadership.
+//!
 //! - A leader that chooses its successor takes no voter that is silent, or stuck behind, if it
 //!   hears a better one. A voter that awaits a snapshot is no better: it cannot take over.
 //! - Two of its handovers for a slow disk are at least [`REST_MIN`] apart.
@@ -21,7 +23,8 @@ use super::truth::GroundTruth;
 #[derive(Clone, Copy, Debug, Default)]
 struct Follower {
     heard_at: Time,
-    /// `None` while the leader looks for the end of its log.
+    /// The last index that it has acknowledged; `None` while the leader probes for the end of the
+    /// follower's log.
     acknowledged: Option<LogIndex>,
     /// Since when it has acknowledged nothing new, although another follower is ahead.
     stuck_since: Option<Time>,
@@ -60,7 +63,7 @@ impl Handovers {
                 Ok(())
             }
             ShellObservation::Noted { member, note: Note::LogLags { .. } } => {
-                self.check_rest(truth, now, member)
+                self.check_handover_interval(truth, now, member)
             }
             ShellObservation::Noted {
                 member,
@@ -90,7 +93,12 @@ impl Handovers {
         }
     }
 
-    fn check_rest(&mut self, truth: &GroundTruth, now: Time, id: MemberId) -> CheckResult {
+    fn check_handover_interval(
+        &mut self,
+        truth: &GroundTruth,
+        now: Time,
+        id: MemberId,
+    ) -> CheckResult {
         let before = self.0.entry(id).or_default().lagged_at.replace(now);
         let Some(rest) = before.map(|then| now.since(then)) else { return Ok(()) };
         if rest >= truth.timers.shortest(REST_MIN) {
@@ -111,12 +119,12 @@ impl Handovers {
         };
         let Some(chosen) = leader.followers.get(&to) else { return Ok(()) };
         // A leader that has paused has not seen that time pass.
-        let lasts = |since: Time| {
+        let is_long_ago = |since: Time| {
             let since = since.max(truth.at(id, Effect::Candidacy));
             now.since(since) > truth.timers.longest(Span::Elections(2))
         };
-        let is_silent = lasts(chosen.heard_at);
-        let is_stuck = chosen.stuck_since.is_some_and(lasts);
+        let is_silent = is_long_ago(chosen.heard_at);
+        let is_stuck = chosen.stuck_since.is_some_and(is_long_ago);
         let is_better = |(other, follower): &(&MemberId, &Follower)| {
             let is_heard =
                 now.since(follower.heard_at) < truth.timers.shortest(Span::Heartbeats(2));

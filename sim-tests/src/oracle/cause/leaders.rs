@@ -1,11 +1,13 @@
-//! Each way in which a cluster loses its leader, and the time without one.
+//! Checks that each loss of a leader, and each long time without a leader, has a cause.
 //!
 //! ```text
 //!   trouble --> silence --> a voter asks for a pre-vote or grants one, a leader steps down
 //!   a request, a sick disk, a priority --> a leader hands over
 //! ```
 //!
-//! Raft elects nobody beside a leader without a majority of pre-votes or a handover.
+//! Raft replaces a working leader only after a majority of pre-votes or a handover (a transfer of
+//! leadership), so these are the events to check. A cause, such as a fault, excuses an event for a
+//! limited time: until then, the event is no violation. `GroundTruth` knows these times.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,7 +26,7 @@ use super::table::{Cause, ELECTION_MAX, Effect, PROBATION_MIN, Span};
 use super::truth::{GroundTruth, Member, follow_since};
 use super::waits::Elapsed;
 
-/// The part of an election timeout by which a leader's disk may be later than a majority's.
+/// A leader's disk may lag behind a majority's by the election timeout divided by this number.
 const LOG_LAG_PART: u32 = 40;
 
 /// The messages that a member has had from one peer.
@@ -43,11 +45,11 @@ struct Voter {
     followed: Role,
     /// The number and the first entry of each batch that its log has not synced.
     unsynced: VecDeque<(u64, LogIndex)>,
-    /// Since when a quorum has had such an entry.
+    /// Since when a quorum of the others has had an entry that this voter has not synced.
     behind_since: Option<Time>,
     /// Whether its removal was requested.
-    is_asked_to_go: bool,
-    /// Whether its state has a request to hand over, and has not passed that on.
+    is_removal_requested: bool,
+    /// Whether its state machine has a `MoveLeader` request that it has not yet passed on to Raft.
     is_asked_to_move: bool,
 }
 
@@ -97,7 +99,8 @@ impl Leaders {
             }
             Observation::Stopped { member, .. } => {
                 let voter = self.voter(*member);
-                *voter = Voter { is_asked_to_go: voter.is_asked_to_go, ..Voter::default() };
+                *voter =
+                    Voter { is_removal_requested: voter.is_removal_requested, ..Voter::default() };
             }
             Observation::Persisting { member, number, entries, .. } => {
                 let first = entries.first().map(|entry| (*number, entry.index));
@@ -126,8 +129,8 @@ impl Leaders {
                 ..
             } => self.voter(member).is_asked_to_move = true,
             ShellObservation::Fed { input, .. } => {
-                if let Some(asked) = asked_to_go(input) {
-                    self.voter(asked).is_asked_to_go = true;
+                if let Some(asked) = member_to_remove(input) {
+                    self.voter(asked).is_removal_requested = true;
                 }
             }
             // The request may have waited for another change, or for a leader.
@@ -136,7 +139,8 @@ impl Leaders {
                 output: StateOutput::ToReplica(ToReplica::TransferLeader { .. }),
             } => {
                 let voter = self.voter(member);
-                let is_asked = std::mem::take(&mut voter.is_asked_to_move) || voter.is_asked_to_go;
+                let is_asked =
+                    std::mem::take(&mut voter.is_asked_to_move) || voter.is_removal_requested;
                 if !is_asked && truth.at(member, Effect::StepDown) < now {
                     return;
                 }
@@ -154,13 +158,16 @@ impl Leaders {
     /// Notes a message by which a leader and a follower know of each other.
     fn follow_message(&mut self, truth: &mut GroundTruth, now: Time, message: Sent) {
         use MessageType::{MsgApp, MsgAppResp, MsgHeartbeat, MsgHeartbeatResp};
-        let is_sign = match truth.members.get(&message.to).is_some_and(|it| it.role.is_leader) {
-            true => matches!(message.kind, MsgApp | MsgAppResp | MsgHeartbeat | MsgHeartbeatResp),
-            false => matches!(message.kind, MsgApp | MsgHeartbeat),
-        };
+        let is_sign_of_life =
+            match truth.members.get(&message.to).is_some_and(|it| it.role.is_leader) {
+                true => {
+                    matches!(message.kind, MsgApp | MsgAppResp | MsgHeartbeat | MsgHeartbeatResp)
+                }
+                false => matches!(message.kind, MsgApp | MsgHeartbeat),
+            };
         // A member without data does not count for a quorum.
         let is_blank = message.reject && message.index == LogIndex(0);
-        if !is_sign || is_blank || message.term < truth.term_of(message.to) {
+        if !is_sign_of_life || is_blank || message.term < truth.term_of(message.to) {
             return;
         }
         let tolerance = self.tolerance;
@@ -183,8 +190,8 @@ impl Leaders {
         }
     }
 
-    /// Notes if the leader's disk lacks an entry for long that a quorum of the others has. A stall
-    /// of all disks is no reason for another leader.
+    /// Notes a cause if the leader's disk has long lacked an entry that a quorum of the others has.
+    /// A stall of all disks is no reason to change the leader.
     fn compare_logs(&mut self, truth: &mut GroundTruth, now: Time, id: MemberId) {
         let Some((_, leader)) = truth.leading().filter(|(leader, _)| *leader == id) else { return };
         let voter = self.voter(id);
@@ -199,8 +206,14 @@ impl Leaders {
         follow_since(&mut voter.behind_since, now, is_behind);
     }
 
-    /// Whether a member has recently not heard a peer, and the world explains that.
-    fn misses(&mut self, truth: &GroundTruth, now: Time, id: MemberId, peer: MemberId) -> bool {
+    /// Whether a member has recently not heard a peer, and a fault explains that silence.
+    fn has_excused_silence(
+        &mut self,
+        truth: &GroundTruth,
+        now: Time,
+        id: MemberId,
+        peer: MemberId,
+    ) -> bool {
         if truth.members.get(&peer).is_some_and(|peer| peer.awaits_snapshot_since.is_some()) {
             return true;
         }
@@ -233,19 +246,20 @@ impl Leaders {
         let is_unlisted = |other: &Member| {
             !other.list.is_empty() && other.list.iter().all(|member| member.id != id.get())
         };
-        let is_removed = self.voter(id).is_asked_to_go && truth.members.values().any(is_unlisted);
+        let is_removed =
+            self.voter(id).is_removal_requested && truth.members.values().any(is_unlisted);
         let is_excused = !is_follower
             || is_removed
             || !voters.contains(&id)
             || now <= truth.at(id, Effect::Candidacy).max(on_link)
-            || (id != leader && self.misses(truth, now, id, leader));
+            || (id != leader && self.has_excused_silence(truth, now, id, leader));
         if !is_excused && now <= truth.excuses.until(Place::link(id, leader), Effect::NextTurn) {
             return Ok(());
         }
         if !is_excused {
             return Err(format!("member {id} gives up its leader, member {leader}"));
         }
-        // It ignores its leader during the turn of the candidate that it backs.
+        // The member ignores its leader while the candidate that it supports tries to get elected.
         truth.excuses.note(Place::link(id, leader), Cause::PromisedVote, now);
         Ok(())
     }
@@ -269,24 +283,29 @@ impl Leaders {
     fn check_step_down(&mut self, truth: &mut GroundTruth, now: Time, id: MemberId) -> CheckResult {
         self.compare_logs(truth, now, id);
         let voters = truth.leading().map_or(&[][..], |(_, leader)| &leader.voters);
-        let heard =
-            voters.iter().filter(|peer| **peer == id || !self.misses(truth, now, id, **peer));
+        let heard = voters
+            .iter()
+            .filter(|peer| **peer == id || !self.has_excused_silence(truth, now, id, **peer));
         let lacks_quorum = heard.count() <= voters.len() / 2;
-        if lacks_quorum || self.voter(id).is_asked_to_go || truth.at(id, Effect::StepDown) >= now {
+        if lacks_quorum
+            || self.voter(id).is_removal_requested
+            || truth.at(id, Effect::StepDown) >= now
+        {
             return Ok(());
         }
         Err(format!("member {id} steps down as the leader"))
     }
 }
 
-/// Whether the leader may give way to this member's priority; `None` if that does not run.
+/// Whether the leader may hand over to this member because of its priority; `None` if the member is
+/// not running or there is no leader.
 fn is_preferred(truth: &GroundTruth, now: Time, id: MemberId) -> Option<bool> {
     let is_higher = truth.members.get(&id)?.priority > truth.leading()?.1.priority;
     Some(is_higher && now.since(truth.leadership.1) >= truth.timers.shortest(PROBATION_MIN))
 }
 
 /// The member that is to be removed, if the input asks for that.
-fn asked_to_go(input: &StateInput) -> Option<MemberId> {
+fn member_to_remove(input: &StateInput) -> Option<MemberId> {
     let removed = |change: &ConfChange| {
         (change.r#type() == ConfChangeType::ConfChangeRemoveNode)
             .then_some(MemberId(change.node_id))
@@ -305,19 +324,19 @@ fn asked_to_go(input: &StateInput) -> Option<MemberId> {
 
 /// Checks that voters which work and reach each other have a leader, if they are a majority.
 pub(super) fn check_elected(truth: &GroundTruth, elapsed: Elapsed) -> CheckResult {
-    let begun = elapsed.now - truth.timers.longest(ELECTION_MAX);
-    if truth.leader.is_some() || truth.leadership.1 >= begun {
+    let window_start = elapsed.now - truth.timers.longest(ELECTION_MAX);
+    if truth.leader.is_some() || truth.leadership.1 >= window_start {
         return Ok(());
     }
     let newest = truth.members.values().max_by_key(|member| member.applied);
     let voters = newest.map_or(&[][..], |member| &member.voters);
     let works = |id: &&MemberId| {
         truth.members.get(id).is_some_and(|member| member.voters == voters)
-            && truth.at(**id, Effect::Absence) < begun
+            && truth.at(**id, Effect::Absence) < window_start
     };
     let working: Vec<_> = voters.iter().filter(works).collect();
     let reaches_all = |one: &&MemberId| {
-        working.iter().all(|other| truth.between(**one, **other, Effect::Absence) < begun)
+        working.iter().all(|other| truth.between(**one, **other, Effect::Absence) < window_start)
     };
     if working.len() <= voters.len() / 2 || !working.iter().all(reaches_all) {
         return Ok(());

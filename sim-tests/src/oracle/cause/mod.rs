@@ -1,16 +1,19 @@
-//! Every bad outcome needs a cause in the world, also while other faults go on.
+//! Every bad outcome needs a cause in the simulated machines, network, disks or clocks (the
+//! "world"), even while unrelated faults are going on.
 //!
 //! ```text
 //!   world --Troubled--> truth: causes by member and link --table--> excused until when?
 //!   members --refusals, waits, elections, handovers, alarms, lag-------------^
 //! ```
 //!
-//! A bad outcome is no wrong answer, but a refusal, a delay, an election or an alarm. A cause is a
-//! fault, or anything else that may explain one.
+//! A bad outcome is not a wrong answer, but a refusal, a delay, an election or an alarm. A cause is
+//! a fault, or anything else that may explain a bad outcome. A cause "excuses" an outcome if it is
+//! a documented reason why that outcome is no violation.
 //!
 //! Invariants:
 //! - only [`table`] says what a cause excuses, and for how long;
-//! - a member's own conduct is a cause only if it has needed a cause itself.
+//! - a member's own behaviour, such as a handover, counts as a cause only if it needed a cause
+//!   itself.
 
 mod alarms;
 mod calls;
@@ -42,7 +45,7 @@ type CheckResult = Result<(), String>;
 pub(super) struct Causes {
     pace: Pace,
     config: Config,
-    /// `None` in a simulator that does not report its troubles.
+    /// `None` if the simulator does not report the faults that it injects.
     checks: Option<Box<Checks>>,
 }
 

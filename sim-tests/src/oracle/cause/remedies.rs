@@ -1,7 +1,7 @@
 //! A leader that has failed is replaced in time, however long its fault lasts.
 //!
-//! The other checks excuse a delay until its cause has ended. These deadlines count from its start,
-//! as in `docs/failover.md` under "When the leader fails":
+//! The other checks accept a delay until its cause has ended. The deadlines here count from the
+//! start of the fault, as in `docs/failover.md` under "When the leader fails":
 //!
 //! | The leader | By the deadline |
 //! |---|---|
@@ -24,7 +24,7 @@ use super::truth::GroundTruth;
 struct Member {
     /// When it last heard each peer, and whether that one was its leader.
     heard: BTreeMap<MemberId, (Time, bool)>,
-    /// The longest time for which a living leader was silent. It tolerates twice that.
+    /// The longest silence of a leader that was then heard again. The member tolerates twice that.
     silence_max: Duration,
     /// The number and the first entry of each batch that its log has not synced.
     unsynced: VecDeque<(u64, LogIndex)>,
@@ -85,7 +85,8 @@ impl Remedies {
         self.check_disk(truth, now)
     }
 
-    /// Returns a leader that all other voters should have given up, and the start of its silence.
+    /// If the other voters should have started an election by now, returns their leader and the
+    /// time at which it was last heard.
     fn overdue_election(&self, truth: &GroundTruth, now: Time) -> Option<(MemberId, Time)> {
         let role = truth.leadership.0;
         let leader = role.leader.filter(|_| truth.config.has_fast_failover)?;
@@ -94,8 +95,8 @@ impl Remedies {
         let heartbeat = truth.config.heartbeat_interval;
         let election = truth.config.election_timeout;
         let mut tolerance = truth.timers.pace.longest(3 * heartbeat.max(election / 10));
-        let mut first = Time::FAR;
-        let mut last = Time::ZERO;
+        let mut earliest_heard = Time::FAR;
+        let mut latest_heard = Time::ZERO;
         for id in others() {
             let known = truth.members.get(&id)?;
             let member = self.members.get(&id)?;
@@ -105,31 +106,32 @@ impl Remedies {
                 return None;
             }
             let (heard_at, _) = *member.heard.get(&leader)?;
-            first = first.min(heard_at);
-            last = last.max(heard_at);
+            earliest_heard = earliest_heard.min(heard_at);
+            latest_heard = latest_heard.max(heard_at);
             tolerance = tolerance.max(2 * member.silence_max);
         }
-        let due = last + tolerance + truth.timers.longest(AGREEMENT_MAX);
+        let deadline = latest_heard + tolerance + truth.timers.longest(AGREEMENT_MAX);
         // Raft's own timeouts take over after an election timeout.
-        if now <= due || due >= first + truth.timers.shortest(Span::Elections(1)) {
+        if now <= deadline || deadline >= earliest_heard + truth.timers.shortest(Span::Elections(1))
+        {
             return None;
         }
-        if voters.len() < 3 || self.votes_asked_at + election >= first {
+        if voters.len() < 3 || self.votes_asked_at + election >= earliest_heard {
             return None;
         }
-        let is_sound = |one| {
-            truth.at(one, Effect::NotCapable) < first
-                && others().all(|other| truth.between(one, other, Effect::Absence) < first)
+        let is_fault_free = |one| {
+            truth.at(one, Effect::NotCapable) < earliest_heard
+                && others().all(|other| truth.between(one, other, Effect::Absence) < earliest_heard)
         };
-        others().all(is_sound).then_some((leader, last))
+        others().all(is_fault_free).then_some((leader, latest_heard))
     }
 
     fn check_disk(&mut self, truth: &GroundTruth, now: Time) -> CheckResult {
-        let owed = truth.leading().and_then(|(id, leader)| {
+        let unsynced_commit = truth.leading().and_then(|(id, leader)| {
             let (_, index) = *self.members.get(&id)?.unsynced.front()?;
             (index <= leader.committed).then_some((id, index))
         });
-        let Some((id, index)) = owed else { return Ok(()) };
+        let Some((id, index)) = unsynced_commit else { return Ok(()) };
         let known = self.hung.filter(|hung| (hung.0, hung.1) == (id, index));
         let (.., since) = *self.hung.insert(known.unwrap_or((id, index, now)));
         // A leader that does not run cannot hand over.

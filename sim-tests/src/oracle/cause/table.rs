@@ -1,4 +1,6 @@
-//! All causes, what each of them excuses, and for how long after its end.
+//! All causes, what each of them excuses, and for how long after its end. A cause excuses a bad
+//! outcome (a delay, a refusal, an election, an alarm) if it is a documented reason why that
+//! outcome is no violation.
 //!
 //! No time here may exceed what `docs/failover.md` tells users under "What a fault may cost".
 
@@ -6,7 +8,8 @@ use quorate_core::error::Refusal;
 
 /// A condition of a member, of a link or of the cluster.
 ///
-/// The last ones are bad outcomes themselves. They count as causes because they have needed one.
+/// The last variants are bad outcomes themselves. They count as causes because the oracle has
+/// already demanded a cause for them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Cause {
     Down,
@@ -24,6 +27,7 @@ pub(super) enum Cause {
     RefusedConnection,
     Snapshot,
     SkewedClock,
+    /// A process that falsely claims to be a member, such as a copy of one.
     Stray,
     Overload,
     FarBehind,
@@ -43,7 +47,9 @@ pub(super) enum Cause {
     Election,
     Leaderless,
     AwaitsSnapshot,
+    /// The member cannot serve, while others may, and sends its clients away.
     Unfit,
+    /// The member has found its data corrupt, and serves nothing until it is repaired.
     Fenced,
     SpaceAlarm,
     CorruptAlarm,
@@ -70,7 +76,8 @@ pub(super) enum Effect {
     Silence,
     /// A voter wants another leader although it hears its own.
     Candidacy,
-    /// It goes on with that election. This is no new cause, or it could go on for ever.
+    /// The voter continues with that election. This does not count as a new cause, or an election
+    /// could excuse itself for ever.
     NextTurn,
     /// A leader hands over or steps down although it hears a quorum.
     StepDown,
@@ -84,7 +91,7 @@ pub(super) enum Effect {
     SlowRepair,
     /// A member finds that its data is corrupt.
     Fence,
-    /// A member counts as one without space.
+    /// A member is reported to be out of disk space.
     DiskAlarm,
     QuotaAlarm,
     NoSpace,
@@ -163,22 +170,24 @@ pub(super) const ROWS: &[Row] = {
     ]
 };
 
-/// The time that these take once nothing hinders them.
+/// The longest time that an election may take once no fault hinders it. The next three constants
+/// are the same for a member's recovery, a snapshot and a repair.
 pub(super) const ELECTION_MAX: Span = Span::Elections(10);
 pub(super) const RECOVERY_MAX: Span = Span::Elections(2);
 pub(super) const SNAPSHOT_MAX: Span = Span::Heartbeats(15);
 pub(super) const REPAIR_MAX: Span = Span::Elections(20);
-/// Followers that have missed their leader for long enough agree on a candidate.
+/// The time in which followers agree on a candidate, once their leader has been silent long enough.
 pub(super) const AGREEMENT_MAX: Span = Span::Heartbeats(2);
-/// It counts from the start of the fault, and includes the rest after an earlier handover.
+/// The time in which a leader with a hung disk must hand over. It counts from the start of the
+/// fault, and includes the pause after an earlier handover.
 pub(super) const HUNG_LEADER_MAX: Span = Span::Elections(3);
-/// The leader learns of a disk's space, and decides.
+/// The time in which the leader learns of a disk's free space and acts on it.
 pub(super) const REPORT_MAX: Span = Span::Millis(2_000);
-/// The leader turns from a follower that has failed to another one.
+/// The time in which the leader turns from a follower that has failed to another one.
 pub(super) const DETOUR_MAX: Span = Span::Millis(1);
-/// It begins after `--replace-after`.
+/// The time in which a failed voter must be replaced, once `--replace-after` has passed.
 pub(super) const REPLACEMENT_MAX: Span = Span::Elections(20);
-/// The time between two handovers of one member for a slow disk.
+/// The shortest time between two handovers of one member for a slow disk.
 pub(super) const REST_MIN: Span = Span::Elections(19);
 /// The time for which a member must have run until its priority counts.
 pub(super) const PROBATION_MIN: Span = Span::Elections(9);
@@ -186,7 +195,7 @@ pub(super) const PROBATION_MIN: Span = Span::Elections(9);
 /// The kind of reason that a refusal needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
-    /// The request and the data. Another oracle compares the refusal with a model.
+    /// The refusal follows from the request and the data. Another oracle compares it with a model.
     Request,
     /// A cause with this effect.
     World(Effect),

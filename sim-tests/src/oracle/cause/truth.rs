@@ -4,7 +4,9 @@
 //!   a call at a member needs:   that member -- link -- the leader -- links -- any quorum
 //! ```
 //!
-//! So trouble at a minority excuses nothing at the other members.
+//! So a fault at a minority of the members excuses nothing at the other members. A fault "excuses"
+//! a delay, refusal or election if it is a documented reason why that outcome is no violation.
+//! Queries return the time until which an outcome is excused.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +29,7 @@ use crate::oracle::liveness::Pace;
 
 /// The drift beyond which a leader's heartbeats may be too slow for its followers.
 const DRIFT_PPM_MAX: u64 = 100_000;
-/// Two syncs of a sound disk, and the turns around them.
+/// The time for two syncs of a healthy disk, and for the passes of the event loop around them.
 const SYNCS_MAX: Duration = Duration::from_millis(30);
 
 /// A member that runs.
@@ -37,7 +39,7 @@ pub(super) struct Member {
     rules_known: ApplyRules,
     rules: ApplyRules,
     pub(super) role: Role,
-    /// Whether its state has heard that it leads.
+    /// Whether its state machine, and not only Raft, knows that it leads.
     knows_that_it_leads: bool,
     pub(super) committed: LogIndex,
     pub(super) applied: LogIndex,
@@ -52,7 +54,7 @@ pub(super) struct Member {
     pub(super) disk_alarm_since: Option<Time>,
 }
 
-/// All that the oracle knows of the world.
+/// Everything that the oracle knows about the simulated cluster and its faults.
 #[derive(Debug, Default)]
 pub(super) struct GroundTruth {
     pub(super) config: Config,
@@ -127,7 +129,7 @@ impl GroundTruth {
         link.max(self.at(one, effect)).max(self.excuses.until(Place::Member(other), effect))
     }
 
-    /// The time until which a member is hindered in following the leader.
+    /// The time until which causes at a member, at the leader or on their link excuse an effect.
     pub(super) fn following(&self, member: MemberId, effect: Effect) -> Time {
         match self.leading() {
             // An election is under way, of which the leader has not heard yet.
@@ -139,7 +141,7 @@ impl GroundTruth {
         }
     }
 
-    /// The time from which a quorum of the leader's voters has no excuse.
+    /// The earliest time after which a quorum of the leader's voters is no longer excused.
     pub(super) fn of_quorum(&self, excused: impl Fn(MemberId) -> Time) -> Time {
         let Some((_, leader)) = self.leading() else { return Time::FAR };
         let mut times: Vec<_> = leader.voters.iter().copied().map(excused).collect();
@@ -147,7 +149,8 @@ impl GroundTruth {
         times.get(times.len() / 2).copied().unwrap_or(Time::FAR)
     }
 
-    /// The time until which something is hindered that a call at this member needs.
+    /// The time until which these effects are excused for a call at this member, which needs the
+    /// member, the leader and a quorum.
     pub(super) fn serving(&self, member: MemberId, effects: &[Effect]) -> Time {
         let hindered = |member| {
             effects.iter().map(|effect| self.following(member, *effect)).fold(Time::ZERO, Time::max)
@@ -155,7 +158,7 @@ impl GroundTruth {
         hindered(member).max(self.of_quorum(hindered))
     }
 
-    /// The time until which any member is hindered.
+    /// The time until which an effect is excused at any member of the cluster.
     pub(super) fn anywhere(&self, effect: Effect) -> Time {
         let Some((_, leader)) = self.leading() else { return Time::FAR };
         let all = leader.list.iter().map(|member| self.following(MemberId(member.id), effect));
@@ -185,7 +188,7 @@ impl GroundTruth {
         match seen {
             Observation::Stopped { member, .. } => {
                 self.follow_role(now, *member, Role::default());
-                self.follow_need(now, *member, false);
+                self.set_needs_snapshot(now, *member, false);
                 self.members.remove(member);
                 self.set(now, *member, Cause::Down, true);
                 for cause in [Cause::Unfit, Cause::LowMemory, Cause::Leaderless, Cause::Etcd] {
@@ -205,10 +208,10 @@ impl GroundTruth {
             }
             Observation::Installed { member, .. } => {
                 self.note(*member, Cause::Snapshot, now);
-                self.follow_need(now, *member, false);
+                self.set_needs_snapshot(now, *member, false);
             }
             Observation::Cut { member, metadata } if self.leader == Some(*member) => {
-                self.follow_needs(now, metadata.index);
+                self.note_lagging_members(now, metadata.index);
             }
             // Only a member without data rejects an append at the beginning of the log.
             Observation::Sent(Sent {
@@ -218,22 +221,22 @@ impl GroundTruth {
                 from,
                 ..
             }) => {
-                self.follow_need(now, *from, true);
+                self.set_needs_snapshot(now, *from, true);
             }
             _ => {}
         }
     }
 
-    /// Notes that each member before this entry may need a snapshot.
-    fn follow_needs(&mut self, now: Time, index: LogIndex) {
+    /// Notes that each member that has not applied this index may need a snapshot.
+    fn note_lagging_members(&mut self, now: Time, index: LogIndex) {
         let behind = self.members.iter().filter(|(_, member)| member.applied < index);
         for id in behind.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.follow_need(now, id, true);
+            self.set_needs_snapshot(now, id, true);
         }
     }
 
     /// Notes whether a member needs a snapshot.
-    fn follow_need(&mut self, now: Time, id: MemberId, needs_one: bool) {
+    fn set_needs_snapshot(&mut self, now: Time, id: MemberId, needs_one: bool) {
         follow_since(&mut self.member(id).awaits_snapshot_since, now, needs_one);
         self.set(now, id, Cause::AwaitsSnapshot, needs_one);
     }
@@ -292,7 +295,8 @@ impl GroundTruth {
         }
     }
 
-    /// The timer that repeats a lost question may stand still while its member pauses.
+    /// Extends the excuse for a lost request to the leader: the timer that repeats the request may
+    /// stand still while its member is paused.
     fn prolong_retry(&mut self, now: Time, id: MemberId, until: Time) {
         let Some(link) = self.leader.map(|leader| Place::link(id, leader)) else { return };
         if self.excuses.until(link, Effect::Retry) >= now {
@@ -300,7 +304,7 @@ impl GroundTruth {
         }
     }
 
-    /// Only an acknowledgement tells the leader that a follower has got watchers.
+    /// The leader learns only from an acknowledgement that a follower now has watchers.
     fn follow_acknowledgement(&mut self, now: Time, id: MemberId) {
         let Some(since) = self.members.get(&id).and_then(|it| it.watched_since) else { return };
         let may_be_older =
@@ -358,7 +362,8 @@ impl GroundTruth {
             StateInput::FromReplica(ToState::Role(role)) => {
                 self.member(id).knows_that_it_leads = role.is_leader;
             }
-            // The question has overtaken the news of the election, so nobody answers it.
+            // The request arrived before the state machine learnt that it leads, so nobody answers
+            // it.
             StateInput::Ask { from, .. } if !self.member(id).knows_that_it_leads => {
                 self.excuses.note(Place::link(id, *from), Cause::LostMessage, now);
             }
@@ -368,7 +373,7 @@ impl GroundTruth {
             }
             StateInput::FromReplica(ToState::TakeSnapshot) => {
                 let applied = self.member(id).applied;
-                self.follow_needs(now, applied);
+                self.note_lagging_members(now, applied);
             }
             StateInput::Limits(limits) => {
                 self.quota = self.quota.min(limits.quota_bytes().unwrap_or(u64::MAX));
@@ -384,10 +389,10 @@ impl GroundTruth {
                 self.set(now, id, Cause::Unfit, unfit.is_some());
             }
             Note::NoSnapshot { .. } | Note::DataLost { leader: None } => {
-                self.follow_need(now, id, true)
+                self.set_needs_snapshot(now, id, true)
             }
             Note::Fenced { .. } => self.set(now, id, Cause::Fenced, true),
-            // An alarm may end before a view shows it.
+            // An alarm may end before the member publishes a status that shows it.
             Note::Alarm { kind: "NOSPACE", .. } => self.note(id, Cause::SpaceAlarm, now),
             Note::Alarm { .. } => self.note(id, Cause::CorruptAlarm, now),
             _ => {}
@@ -400,13 +405,14 @@ impl GroundTruth {
         self.set(now, id, Cause::FarBehind, gap > APPLY_GAP_MAX);
     }
 
-    /// Other oracles compare these facts with the log.
+    /// Derives causes from a member's published status. Other oracles check that status against the
+    /// log.
     fn follow_facts(&mut self, now: Time, facts: &Facts) {
         let has_alarm = |kind| facts.alarms.iter().any(|alarm| alarm.alarm() == kind);
         let has_disk_alarm = facts.alarms.iter().any(|alarm| alarm.member_id == facts.cluster.0);
         let rules = self.members.values().map(|member| member.rules).max().unwrap_or_default();
         if facts.applied > self.member(facts.member).applied {
-            self.follow_need(now, facts.member, false);
+            self.set_needs_snapshot(now, facts.member, false);
         }
         let member = self.member(facts.member);
         member.applied = facts.applied;

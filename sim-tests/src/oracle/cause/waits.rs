@@ -1,5 +1,6 @@
-//! Conditions that must end once nothing hinders that: lag, unfitness, repairs, alarms, and the
-//! vote of a member that does not work.
+//! Conditions that must end once no fault prolongs them: a member's lag, a member that sends its
+//! clients away (is "unfit") or awaits a repair (is "fenced"), alarms, and the vote of a member
+//! that does not work.
 
 use std::collections::BTreeMap;
 
@@ -11,20 +12,21 @@ use super::CheckResult;
 use super::table::{Effect, RECOVERY_MAX, REPAIR_MAX, REPLACEMENT_MAX, REPORT_MAX, SNAPSHOT_MAX};
 use super::truth::{GroundTruth, Member};
 
-/// Calls' worth of messages and syncs that may be ahead of any work.
+/// Any work may have to queue behind the messages and syncs of this many calls.
 const QUEUED_CALLS_MAX: u32 = 4;
 
 /// The time since the simulator's last event.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Elapsed {
     pub(super) now: Time,
-    /// Since when no message, sync or turn was under way; `now` if one is.
+    /// Since when no message, sync or pass of an event loop was under way; `now` if one is.
     pub(super) idle_since: Time,
 }
 
 impl Elapsed {
-    /// Whether work at this member is late, if nothing has hindered it since `due`. Its messages
-    /// and syncs follow each other without a gap, so an idle world shows that it waits for a timer.
+    /// Whether work at this member is late, given that no fault has hindered it since `due`. The
+    /// messages and syncs of such work follow each other without a gap. So if the whole simulation
+    /// is idle, the work must be waiting for a timer.
     pub(super) fn is_late(self, truth: &GroundTruth, member: MemberId, due: Time) -> bool {
         if self.idle_since < self.now {
             return due < self.now;
@@ -41,9 +43,9 @@ impl Elapsed {
 /// A member that lacks committed entries.
 #[derive(Clone, Copy, Debug)]
 struct Lag {
-    /// The entry that it must apply next, and since when that is committed.
-    owed: (LogIndex, Time),
-    /// Its last entry, and since when it has applied no other.
+    /// The commit index that the member must reach, and since when it has been committed.
+    target: (LogIndex, Time),
+    /// The member's applied index, and since when it has not changed.
     stuck: (LogIndex, Time),
 }
 
@@ -64,10 +66,10 @@ impl Waits {
                 continue;
             }
             let since = elapsed.idle_since;
-            let new = Lag { owed: (leader.committed, since), stuck: (applied, since) };
+            let new = Lag { target: (leader.committed, since), stuck: (applied, since) };
             let lag = self.lags.entry(id).or_insert(new);
-            if applied >= lag.owed.0 {
-                lag.owed = new.owed;
+            if applied >= lag.target.0 {
+                lag.target = new.target;
             }
             if applied != lag.stuck.0 {
                 lag.stuck = new.stuck;
@@ -80,15 +82,15 @@ impl Waits {
 }
 
 fn check_lag(truth: &GroundTruth, elapsed: Elapsed, id: MemberId, lag: Lag) -> CheckResult {
-    let (index, since) = lag.owed;
-    let mut due = since.max(truth.following(id, Effect::Delay));
+    let (index, since) = lag.target;
+    let mut deadline = since.max(truth.following(id, Effect::Delay));
     if truth.at(id, Effect::Batch) >= since {
         // Batches may fill a tiny window of appends, again and again.
         let is_narrow = truth.is_tiny(TightLimit::AppendsInFlight);
-        due = due.max(if is_narrow { elapsed.idle_since } else { lag.stuck.1 });
-        due += batch_delay(truth);
+        deadline = deadline.max(if is_narrow { elapsed.idle_since } else { lag.stuck.1 });
+        deadline += batch_delay(truth);
     }
-    if !elapsed.is_late(truth, id, due) {
+    if !elapsed.is_late(truth, id, deadline) {
         return Ok(());
     }
     let ms = elapsed.ms_since(since);
@@ -116,12 +118,12 @@ fn check_recovery(
         }
     }
     // The leader confirms its role with a quorum before it sends a snapshot.
-    let unsupplied = || {
+    let snapshot_hindered_until = || {
         let quorum = truth.of_quorum(|voter| truth.following(voter, Effect::Delay));
         quorum.max(truth.following(id, Effect::SlowRepair))
     };
     if let Some(since) = member.awaits_snapshot_since
-        && elapsed.now > since.max(unsupplied()) + truth.timers.longest(SNAPSHOT_MAX)
+        && elapsed.now > since.max(snapshot_hindered_until()) + truth.timers.longest(SNAPSHOT_MAX)
     {
         return Err(format!(
             "member {id} has needed a snapshot for {} ms",
@@ -129,7 +131,7 @@ fn check_recovery(
         ));
     }
     if let Some(since) = member.fenced_since {
-        let hindered = unsupplied();
+        let hindered = snapshot_hindered_until();
         if elapsed.now > since.max(hindered) + truth.timers.longest(REPAIR_MAX) {
             return Err(format!(
                 "member {id} is not repaired after {} ms",
@@ -140,7 +142,8 @@ fn check_recovery(
     Ok(())
 }
 
-/// With `--join`, no cause excuses the lag of a voter for long while a sound spare waits.
+/// With `--join`, a voter that applies nothing must be replaced in time, whatever the cause, if a
+/// healthy spare (a learner that waits for a vote) is available.
 fn check_vote(
     truth: &GroundTruth,
     elapsed: Elapsed,

@@ -1,4 +1,4 @@
-//! Durable data stays, and members promise nothing before it is durable (oracle 4).
+//! Durable data stays, and members promise nothing before it is durable.
 //!
 //! - a started member finds every entry, the term and the vote that it had made durable, and a
 //!   store no older than the last synced one;
@@ -6,10 +6,11 @@
 //! - a member sends a granted vote or an acknowledged append only when it is durable;
 //! - a member applies a membership change only when the commit of that change is durable;
 //! - the store never contains uncommitted entries;
-//! - a member with a replaced disk does not vote or stand for election before it has every
-//!   committed entry again that it had. It may vote for the other one of two voters, without which
-//!   nothing was committed. It does not acknowledge entries to a leader of an earlier term than its
-//!   last entry had. An old copy of the disk is exempt: nothing on it shows that it is old.
+//! - a member with a replaced disk does not vote or stand for election until it again has every
+//!   committed entry that the old disk had. In a cluster of two voters it may vote for the other
+//!   one, which has every committed entry. It does not acknowledge entries to a leader whose term
+//!   is lower than that of the old disk's last entry. A member that starts from an old copy of its
+//!   disk is exempt, because nothing on the copy shows that it is old.
 //!
 //! [`linear`](super::linear) checks that an answered write is in the committed log;
 //! [`raft`](super::raft) checks that a committed entry is durable on a quorum.
@@ -33,6 +34,7 @@ pub struct Durability {
     logs: Logs,
     /// The last term and vote that each member wrote, durable or not.
     written: BTreeMap<MemberId, HardState>,
+    /// The index up to which each member has synced its store.
     synced: BTreeMap<MemberId, u64>,
     committed: u64,
     /// The term of each committed entry.
@@ -73,8 +75,8 @@ impl Observer for Durability {
                 let last = entries.last().map_or(0, |entry| entry.index.0);
                 self.committed = self.committed.max(last);
                 let known = self.terms.last_key_value().map_or(0, |(index, _)| *index);
-                let news = entries.iter().filter(|entry| entry.index.0 > known);
-                self.terms.extend(news.map(|entry| (entry.index.0, entry.term.0)));
+                let new_entries = entries.iter().filter(|entry| entry.index.0 > known);
+                self.terms.extend(new_entries.map(|entry| (entry.index.0, entry.term.0)));
                 self.check_changes(*member, entries)
             }
             Observation::Members { member, list, .. } => {
@@ -210,11 +212,13 @@ impl Durability {
         if sent.kind == MessageType::MsgVoteResp {
             self.votes.entry((term, to)).or_default().insert(from);
         }
-        // Its votes in other terms, and for candidates that lost, do not matter.
-        let is_cut_by_leader_of_others = || {
-            let is_cut = log.accepted.term(index.0).is_none_or(|now| now > term.0);
+        // Whether the acknowledged entry was truncated, and a later leader was elected without this
+        // member's vote. The member's votes for candidates that lost do not matter.
+        let is_truncated_by_later_leader = || {
+            let is_truncated = log.accepted.term(index.0).is_none_or(|now| now > term.0);
             let mut elections = self.elected_by.range(..=state.term);
-            is_cut && elections.any(|(later, voters)| *later > term && !voters.contains(&from))
+            is_truncated
+                && elections.any(|(later, voters)| *later > term && !voters.contains(&from))
         };
         match sent.kind {
             MessageType::MsgVoteResp
@@ -225,14 +229,16 @@ impl Durability {
             MessageType::MsgVote if state.term < term => {
                 Err(format!("member {from} is a candidate in term {term}, but its disk has {kept}"))
             }
-            // Allowed if a later leader's entries, which cut the log, were written together with
-            // these.
+            // Allowed if these entries were written together with a later leader's entries, which
+            // truncated them.
             MessageType::MsgAppResp if term < state.term && index.0 <= log.reached(term) => Ok(()),
-            // Allowed if a later leader's entries cut the log before these were written at all, and
-            // that leader was elected without this member. The older leader then lacks the
+            // Allowed if a later leader's entries truncated the log before these were written at
+            // all, and that leader was elected without this member. The older leader then lacks the
             // acknowledgement of one of the later leader's voters, and cannot commit these entries.
             MessageType::MsgAppResp if term < state.term && state.vote == 0 => Ok(()),
-            MessageType::MsgAppResp if term < state.term && is_cut_by_leader_of_others() => Ok(()),
+            MessageType::MsgAppResp if term < state.term && is_truncated_by_later_leader() => {
+                Ok(())
+            }
             MessageType::MsgAppResp if index.0 > log.durable.last().max(committed) => {
                 let last = log.durable.last();
                 Err(format!("member {from} acknowledges entry {index}, its disk ends at {last}"))

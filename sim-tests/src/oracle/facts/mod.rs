@@ -1,5 +1,8 @@
-//! The facts that a member publishes are true: users see them as metrics and status, and the
-//! simulator decides by some of them how long it waits.
+//! Checks the status that a member publishes (its `Facts`). Users see it as metrics and status
+//! responses, and the simulator uses parts of it to decide how long to wait.
+//!
+//! A view is the immutable state that a member publishes for reads; it includes the facts. A drain
+//! takes all waiting outputs of the member's state machine.
 //!
 //! | Facts | Are compared with | When |
 //! |---|---|---|
@@ -40,11 +43,12 @@ use totals::{COUNTED, TotalsByEntry, counts};
 #[derive(Debug, Default)]
 struct Stream {
     watches: BTreeSet<i64>,
-    /// Frames for which the member has got no credit back. Without any, it holds none back.
+    /// The responses for which the stream has not returned flow-control credit yet. While this is
+    /// 0, the member holds no response back.
     uncredited: usize,
 }
 
-/// The least that a member must have counted of its own work.
+/// Lower bounds of the counters for a member's own work.
 #[derive(Debug, Default)]
 struct Work {
     renewed: u64,
@@ -53,14 +57,15 @@ struct Work {
     barriers_failed: u64,
 }
 
-/// The simulator's knowledge of one run of a member.
+/// What the oracle knows of a member since its last start.
 #[derive(Debug, Default)]
 struct RunningMember {
     shown: Option<Arc<Facts>>,
     listed: Arc<[pb::Member]>,
     role: Role,
     applied: LogIndex,
-    /// The newest commit index that it was told before its last drain, and the newest of all.
+    /// The newest commit index that the state machine was told before its last drain, and the
+    /// newest that it was told at all.
     committed: [LogIndex; 2],
     sizes: (u64, u64),
     is_disk_low: bool,
@@ -68,7 +73,7 @@ struct RunningMember {
     is_fenced: bool,
     streams: BTreeMap<StreamId, Stream>,
     work: Work,
-    /// An entry and the counts at it, if the member has applied each entry since.
+    /// An index and the member's counters at that index, if it has applied every entry since then.
     base: Option<(u64, [u64; COUNTED.len()])>,
 }
 
@@ -80,15 +85,19 @@ pub(super) struct TrueFacts {
     learner_serves_watches: bool,
 }
 
-fn equal<T: PartialEq + Debug>(name: &str, shown: T, due: T) -> Result<(), String> {
-    if shown == due { Ok(()) } else { Err(format!("{name} {shown:?}, should be {due:?}")) }
+fn equal<T: PartialEq + Debug>(name: &str, shown: T, expected: T) -> Result<(), String> {
+    if shown == expected {
+        Ok(())
+    } else {
+        Err(format!("{name} {shown:?}, should be {expected:?}"))
+    }
 }
 
 fn at_least<T: PartialOrd + Debug>(name: &str, shown: T, least: T) -> Result<(), String> {
     if shown >= least { Ok(()) } else { Err(format!("{name} {shown:?}, at least {least:?}")) }
 }
 
-/// Checks which calls a sound member refuses.
+/// Checks which calls a member refuses, unless it is fenced (out of service until it is repaired).
 fn check_service(facts: &Facts, learner_serves_watches: bool) -> Result<(), String> {
     let is_voter = !facts.members.iter().any(|it| it.id == facts.member.get() && it.is_learner);
     let serves_all = is_voter || facts.roster.contains(facts.member);
@@ -98,9 +107,9 @@ fn check_service(facts: &Facts, learner_serves_watches: bool) -> Result<(), Stri
         (&[Call::Other], false),
     ];
     for (calls, is_for_learners) in calls {
-        let due = (!serves_all && !is_for_learners).then_some(Refusal::NotSupportedForLearner);
+        let expected = (!serves_all && !is_for_learners).then_some(Refusal::NotSupportedForLearner);
         calls.iter().try_for_each(|it| {
-            equal("the refusal", (it, facts.check_call(*it).err()), (it, due))
+            equal("the refusal", (it, facts.check_call(*it).err()), (it, expected))
         })?;
     }
     equal("full service", facts.check_full_service().is_ok(), serves_all)
@@ -226,7 +235,8 @@ impl RunningMember {
                     work.renewed += u64::from(renewal.ttl > 0);
                 }
             }
-            // Only a member without peers cannot have got that answer from another leader.
+            // Only a single member has surely renewed the lease itself. Any other may be relaying
+            // the response of another leader.
             StateOutput::Respond { result: Ok(Response::LeaseKeepAlive(renewal)), .. } => {
                 let is_alone = self.shown.as_ref().is_some_and(|it| it.is_single_member);
                 work.renewed += u64::from(is_alone && renewal.ttl > 0);
@@ -248,16 +258,20 @@ impl RunningMember {
             return Ok(());
         }
         let index = facts.applied.0;
-        let due = totals.at(index);
+        let expected = totals.at(index);
         let shown = counts(counters);
         let (since, base) = *self.base.get_or_insert((index, shown));
         let before = totals.at(since).counts;
         let compare = || {
-            equal("revision", view.kv().revision().get(), due.revision)?;
-            equal("the compacted revision", view.kv().compacted().get(), due.compacted)?;
-            equal("leases", facts.leases, due.leases)?;
+            equal("revision", view.kv().revision().get(), expected.revision)?;
+            equal("the compacted revision", view.kv().compacted().get(), expected.compacted)?;
+            equal("leases", facts.leases, expected.leases)?;
             (0..COUNTED.len()).try_for_each(|n| {
-                equal(COUNTED[n], shown[n], (base[n] + due.counts[n]).saturating_sub(before[n]))
+                equal(
+                    COUNTED[n],
+                    shown[n],
+                    (base[n] + expected.counts[n]).saturating_sub(before[n]),
+                )
             })
         };
         compare().map_err(|what| format!("at entry {index} {what}"))
@@ -277,6 +291,7 @@ impl RunningMember {
         }
         equal("applied", facts.applied, self.applied)?;
         let follows = self.role.leader.is_some() && !self.role.is_leader;
+        // The alarm for full disks has the cluster's ID in place of a member's.
         let is_for_disks = |it: &pb::AlarmMember| it.member_id == facts.cluster.get();
         let is_paused = self.is_disk_low && follows && !facts.alarms.iter().any(is_for_disks);
         equal("is_paused", facts.is_paused, is_paused)?;

@@ -1,4 +1,4 @@
-//! What each committed entry leaves behind and adds to the counters, according to the model.
+//! The state and the counters after each committed entry, according to the reference model.
 
 use quorate_core::counters::Counters;
 use quorate_proto::etcdserverpb::{self as pb, response_op::Response};
@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb::{self as pb, response_op::Response};
 use crate::history::{Logged, Reply};
 use crate::model::{Compaction, Model, Settings};
 
-/// The names of the counters that all members count alike.
+/// The names of the counters to which an entry adds the same amount on every member.
 pub(super) const COUNTED: [&str; 10] = [
     "puts",
     "deletes",

@@ -1,11 +1,13 @@
-//! An unfit member moves the clients that can move, in the times of `docs/failover.md`.
+//! An unfit member (one that cannot serve while others may) sends away the clients that can move to
+//! another member, within the times of `docs/failover.md`.
 //!
-//! - A call that its client repeats is admitted only after a refusal, and after it has tried
-//!   another member if it can.
-//! - If it has a deadline and no other member, it is admitted within [`ADMISSION_MAX`] of its first
-//!   attempt.
+//! - A call that its client would retry is admitted only after a refusal, and after the client has
+//!   tried another member if it has one.
+//! - If such a call has a deadline and no other member to go to, it is admitted within
+//!   [`ADMISSION_MAX`] of its first attempt.
 //! - Any other call is not refused, unless the disk is nearly full.
-//! - A watch stays for [`WATCH_STAY_MIN`]. One that resumes ends by [`WATCH_STAY_MAX`].
+//! - A watch is kept for at least [`WATCH_STAY_MIN`] after the member has become unfit. A watch
+//!   that its client would resume is ended by [`WATCH_STAY_MAX`].
 
 use std::collections::BTreeMap;
 
@@ -17,13 +19,14 @@ use quorate_io_sim::world::shell_observation::ShellObservation;
 
 use crate::oracle::liveness::Pace;
 
-/// Twice five rounds of attempts, because a new connection begins anew.
+/// The time for five rounds of attempts, doubled because the count restarts on a new connection.
 const ADMISSION_MAX: Duration = Duration::from_secs(2);
-/// A member need not recognize an attempt that follows the last one later than this.
+/// A member need not recognise an attempt as a retry if it follows the previous one later than
+/// this.
 const RETURN_MAX: Duration = Duration::from_millis(100);
 const WATCH_STAY_MIN: Duration = Duration::from_millis(2_500);
 const WATCH_STAY_MAX: Duration = Duration::from_millis(3_200);
-/// The stay of a watch that may not resume.
+/// The shortest time for which an unfit member keeps a watch that its client may not resume.
 const LONG_STAY_MIN: Duration = Duration::from_secs(16);
 
 type CheckResult = Result<(), String>;
@@ -31,10 +34,11 @@ type CheckResult = Result<(), String>;
 /// The attempts of one call.
 #[derive(Clone, Copy, Debug)]
 struct Attempts {
-    /// The member of the first one, and `None` once the call has tried another.
+    /// The member of the first attempt; `None` once the call has tried another member.
     only_member: Option<MemberId>,
+    /// Whether the client could have chosen another member at each attempt.
     had_choice: bool,
-    /// The beginning of those that have followed each other quickly.
+    /// The start of the current series of attempts with gaps of at most `RETURN_MAX`.
     since: Time,
     last_at: Time,
 }
@@ -43,9 +47,10 @@ struct Attempts {
 pub(super) struct Clients {
     pace: Pace,
     unfit: BTreeMap<MemberId, (Unfit, Time)>,
-    /// The calls that were ever refused, by their first attempt.
+    /// The calls that were ever refused, by the ID of their first attempt.
     refused: BTreeMap<CallId, Attempts>,
-    /// The watches that resume, with their member and the time from which they can have ended.
+    /// The watches that would resume, each with its member and the earliest time at which that
+    /// member could have ended it.
     resuming: BTreeMap<StreamId, (MemberId, Time)>,
 }
 
@@ -127,13 +132,14 @@ impl Clients {
     fn note_refusal(
         &mut self,
         now: Time,
-        at: MemberId,
+        refused_by: MemberId,
         first: CallId,
         has_choice: bool,
     ) -> Attempts {
-        let new = Attempts { only_member: Some(at), had_choice: true, since: now, last_at: now };
+        let new =
+            Attempts { only_member: Some(refused_by), had_choice: true, since: now, last_at: now };
         let attempts = self.refused.entry(first).or_insert(new);
-        attempts.only_member.take_if(|member| *member != at);
+        attempts.only_member.take_if(|member| *member != refused_by);
         attempts.had_choice &= has_choice;
         if now.since(std::mem::replace(&mut attempts.last_at, now)) > RETURN_MAX {
             attempts.since = now;
@@ -161,15 +167,16 @@ impl Clients {
         let unfit = self.unfit.get(&member);
         let is_disk_full = unfit.is_some_and(|it| it.0 == Unfit::DiskFull);
         let stay_min = if repeats || is_disk_full { WATCH_STAY_MIN } else { LONG_STAY_MIN };
-        let trouble = unfit.map_or(Duration::ZERO, |it| now.since(it.1));
-        if trouble >= self.pace.shortest(stay_min) * 19 / 20 {
+        let unfit_for = unfit.map_or(Duration::ZERO, |it| now.since(it.1));
+        if unfit_for >= self.pace.shortest(stay_min) * 19 / 20 {
             return Ok(());
         }
-        let ms = trouble.as_millis();
+        let ms = unfit_for.as_millis();
         Err(format!("member {member} ends stream {} after trouble of only {ms} ms", stream.0))
     }
 
-    /// A member that sends a message runs, and has had a turn within an election timeout.
+    /// Checks that an unfit member has ended its watches in time. This is called when the member
+    /// sends a message, which shows that its event loop has run within an election timeout.
     fn check_watches(&self, now: Time, member: MemberId) -> CheckResult {
         let Some(&(_, unfit_since)) = self.unfit.get(&member) else { return Ok(()) };
         let stay_max = self.pace.longest(WATCH_STAY_MAX + self.pace.election_timeout);

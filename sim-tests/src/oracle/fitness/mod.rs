@@ -1,4 +1,5 @@
-//! A member that cannot serve says so in time, and no member of a cluster at rest does.
+//! A member that cannot serve declares itself "unfit" in time, and then sends its clients away. No
+//! member is unfit in a cluster at rest, which has no faults and no calls.
 //!
 //! | Among three voters or more, a member | Must be unfit after |
 //! |---|---|
@@ -20,7 +21,7 @@ use quorate_io_sim::world::shell_observation::ShellObservation;
 
 use super::liveness::Pace;
 
-/// The longest that the simulator delays the state's report to the replica.
+/// The longest time by which the simulator delays the state machine's progress report to Raft.
 const INPUT_DELAY_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
@@ -37,7 +38,7 @@ struct Member {
 #[derive(Debug, Default)]
 pub(super) struct Fitness {
     pace: Pace,
-    /// `None` if members do not send their clients away.
+    /// The longest that a fit member may hear nobody; `None` if members do not send clients away.
     silence_max: Option<Duration>,
     members: BTreeMap<MemberId, Member>,
     clients: clients::Clients,
@@ -71,31 +72,33 @@ impl Fitness {
         let stuck = at.since(member.stuck_since);
         if silence > silence_max {
             let ms = silence.as_millis();
-            return late(format!(
+            return liveness_violation(format!(
                 "member {id} has heard nobody for {ms} ms, and keeps its clients"
             ));
         }
         let stuck_max = self.pace.longest(5 * self.pace.election_timeout) + INPUT_DELAY_MAX;
         if member.applied < member.committed && stuck > stuck_max {
             let ms = stuck.as_millis();
-            return late(format!("member {id} has not applied for {ms} ms, and keeps its clients"));
+            return liveness_violation(format!(
+                "member {id} has not applied for {ms} ms, and keeps its clients"
+            ));
         }
         Ok(())
     }
 
     fn check_at_rest(&mut self, id: MemberId) -> Result<(), Violation> {
         let Some(unfit) = self.member(id).unfit else { return Ok(()) };
-        late(format!("member {id} sends its clients away at rest: {unfit:?}"))
+        liveness_violation(format!("member {id} sends its clients away at rest: {unfit:?}"))
     }
 }
 
-const fn late(what: String) -> Result<(), Violation> {
+const fn liveness_violation(what: String) -> Result<(), Violation> {
     Err(Violation { verdict: Verdict::Liveness, oracle: "fitness", what })
 }
 
 impl Observer for Fitness {
     fn observe(&mut self, at: Time, seen: &Observation) -> Result<(), Violation> {
-        self.clients.observe(at, seen).or_else(late)?;
+        self.clients.observe(at, seen).or_else(liveness_violation)?;
         match seen {
             Observation::Sent(sent) => return self.check_running(at, sent.from),
             Observation::Started { member, stored, .. } => {
@@ -124,7 +127,7 @@ impl Observer for Fitness {
     }
 
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
-        self.clients.observe_shell(at, seen).or_else(late)?;
+        self.clients.observe_shell(at, seen).or_else(liveness_violation)?;
         match *seen {
             ShellObservation::Configured(config) => self.configure(config),
             ShellObservation::Heard { member, .. } => self.member(member).silent_since = at,

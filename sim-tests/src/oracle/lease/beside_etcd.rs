@@ -1,4 +1,5 @@
-//! Holds leaders to the renewals that a deposed leader of etcd acknowledges.
+//! Checks leases in a cluster that includes etcd. A deposed leader of etcd goes on acknowledging
+//! renewals for a while, and the next leader must not end a lease before these have run out.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +8,9 @@ use quorate_core::time::{Duration, Time};
 
 use super::Lease;
 
-/// Election timeouts in which raft notices that no quorum answers. If a leader of etcd lasts
-/// longer, because it was paused or its messages were late, no successor can know.
+/// The number of election timeouts within which a leader notices that no quorum answers. If a
+/// leader of etcd renews for longer, because it was paused or its messages were late, no successor
+/// can know that.
 const DEPOSED_TIMEOUTS: u32 = 2;
 
 #[derive(Debug, Default)]

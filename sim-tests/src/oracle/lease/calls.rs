@@ -1,4 +1,4 @@
-//! Follows the calls of clients about leases, and notes until when each may renew one.
+//! Follows clients' calls about leases, and notes the latest time at which each call may renew one.
 
 use quorate_core::ids::MemberId;
 use quorate_core::time::{Duration, Time};
@@ -8,8 +8,8 @@ use quorate_proto::peer::{Ask, ask::Question};
 
 use super::{Lease, LeaseCall};
 
-/// Time for which a renewal may still take effect after its client gave up, or after another copy
-/// of the member's question to the leader was answered.
+/// Time for which a renewal may still take effect after its client gave up, or after the leader has
+/// answered another copy of the forwarded renewal.
 const LATE_RENEWAL_MAX: Duration = Duration::from_secs(12);
 
 impl Lease {

@@ -1,4 +1,4 @@
-//! Leases in time (oracle 6): none ends early, none lives for ever, and only the leader ends one.
+//! Checks the timing of leases: none ends early, none lives for ever, and only the leader ends one.
 //!
 //! ```text
 //!   keep-alive called ------ acknowledged
@@ -14,13 +14,15 @@
 //!   count if the clock of its member, or of a leader, stood still shortly before.
 //! - *Time to find a new leader*: until it is renewed, a lease lasts an election timeout longer
 //!   than it had left at the election. Only for that long may the deposed leader still renew it.
-//! - *Overdue leases* get checkpoints instead of that time: see `overdue.rs`.
+//! - *Overdue leases*, whose renewal is late, get checkpoints of their remaining time instead of
+//!   that extension: see `overdue.rs`.
 //! - *Beside etcd*: a deposed leader of etcd renews for up to two election timeouts.
 //! - *No endless lease*: checked whenever an entry is committed that the leader proposed after the
 //!   lease was due, and at the end of a run, when no client has renewed a lease for a while.
 //!   After a checkpoint, a new leader may only grant what was left then.
-//! - *IDs that are used again*: a late expiry or checkpoint spares the next lease with its ID,
-//!   except under rules without grant indexes.
+//! - *IDs that are used again*: a late expiry or checkpoint does not affect the next lease with the
+//!   same ID. Older apply rules are exempt, because their entries do not name the index of the
+//!   grant.
 //! - *Only the leader*: an expiry or checkpoint enters the log in the term of the leader that
 //!   proposed it.
 //! - *Time to live*: at most the granted TTL plus the extension, at least what the last
@@ -85,7 +87,7 @@ struct LeaseRecord {
     is_over: bool,
 }
 
-/// The time that a lease had left, as an entry says.
+/// A lease's remaining time, as a checkpoint entry records it.
 #[derive(Clone, Copy, Debug)]
 struct Checkpoint {
     term: Term,
@@ -101,7 +103,7 @@ struct LeaseCall {
     at: Time,
     /// The lease's `number` when the call was made, if the lease existed.
     number: Option<u64>,
-    /// Its `promised` time then.
+    /// The lease's `promised` time when the call was made.
     promised: Option<Time>,
     renews: bool,
     /// The member that was called.
@@ -116,7 +118,7 @@ struct Leadership {
     member: MemberId,
     term: Term,
     elected: Time,
-    /// Latest possible time at which it began to count the leases' time.
+    /// The latest time at which this leader can have started the timers of the leases.
     since: Option<Time>,
 }
 
@@ -151,14 +153,16 @@ pub struct Lease {
     proposals: BTreeMap<u64, Proposal>,
     committed: LogIndex,
     applied: BTreeMap<MemberId, LogIndex>,
-    /// Proposals that were made before this entry was applied need not name a grant.
-    unnamed_until: LogIndex,
+    /// A proposal need not name the index of its lease's grant if its member had not yet applied
+    /// this entry.
+    grant_index_optional_until: LogIndex,
     /// Members whose clock stands still, and whether they led when it stopped.
     frozen: BTreeMap<MemberId, bool>,
-    /// When each member's clock last began to run again, and that of any leader.
+    /// When each member's clock last began to run again.
     thawed: BTreeMap<MemberId, Time>,
+    /// When the clock of a leader last began to run again.
     leader_thawed: Time,
-    /// The last time at which revokes were held up: by an alarm, or behind one that was slow.
+    /// The last time at which revokes were held up, by a CORRUPT alarm or by a slow earlier revoke.
     revokes_stalled_at: Option<Time>,
     next_check: Time,
     etcd: BesideEtcd,
@@ -317,7 +321,7 @@ impl Lease {
             self.first_of_term = Some(entry.index);
         }
         if self.entry_check.auth().apply_rules() < ApplyRules::GrantIndexes {
-            self.unnamed_until = self.unnamed_until.max(entry.index);
+            self.grant_index_optional_until = self.grant_index_optional_until.max(entry.index);
         }
         if entry.kind != EntryKind::Normal || entry.data.is_empty() {
             return Ok(());
@@ -331,7 +335,7 @@ impl Lease {
             self.revokes_stalled_at = Some(at);
         }
         if let Some(grant) = request.lease_grant.as_ref().filter(|_| is_permitted) {
-            self.begin(at, grant, entry);
+            self.note_grant(at, grant, entry);
         }
         for point in request.lease_checkpoint.iter().flat_map(|it| &it.checkpoints) {
             self.check_leader(entry.term, id)
@@ -364,20 +368,20 @@ impl Lease {
         self.check_overdue(at, id)
     }
 
-    /// Drops the promises of a lease, if proposal `id` may have been meant for an earlier one with
-    /// its ID and could not say so.
+    /// Drops the promises of a lease if proposal `id` may have been meant for an earlier lease with
+    /// the same ID, and did not have to name the index of its grant.
     fn note_mix_up(&mut self, lease: i64, id: u64) {
         if let (Some(record), Some(proposal)) =
             (self.records.get_mut(&lease), self.proposals.get(&id))
             && Some(proposal.applied) < record.granted_again
-            && proposal.applied < self.unnamed_until
+            && proposal.applied < self.grant_index_optional_until
         {
             record.is_mixed_up = true;
             record.promised = None;
         }
     }
 
-    fn begin(&mut self, at: Time, grant: &pb::LeaseGrantRequest, entry: &Entry) {
+    fn note_grant(&mut self, at: Time, grant: &pb::LeaseGrantRequest, entry: &Entry) {
         let Entry { index, term: granted_in, .. } = *entry;
         let last = self.records.get(&grant.id);
         if last.is_some_and(|record| !record.is_over) || grant.ttl > LEASE_TTL_MAX {
@@ -437,8 +441,11 @@ impl Lease {
             return Ok(());
         };
         let record = &self.records[&lease];
-        let due = self.pace.shortest(record.left_min + self.extension_min(record));
-        if ended >= elected + due || record.renewed >= elected || self.is_being_renewed(lease) {
+        let lifetime_min = self.pace.shortest(record.left_min + self.extension_min(record));
+        if ended >= elected + lifetime_min
+            || record.renewed >= elected
+            || self.is_being_renewed(lease)
+        {
             return Ok(());
         }
         let left = record.left_min.as_secs();
@@ -462,8 +469,9 @@ impl Lease {
         self.check_unexpired(proposed, REVOKE_DELAY_MAX)
     }
 
-    /// Checks that every lease alive at `at` has been renewed recently enough.
-    fn check_unexpired(&self, at: Time, work: Duration) -> Result<(), String> {
+    /// Checks that every lease alive at `at` has been renewed recently enough. `revoke_delay` is
+    /// the time allowed for revoking an expired lease.
+    fn check_unexpired(&self, at: Time, revoke_delay: Duration) -> Result<(), String> {
         let Some(since) = self.leadership.and_then(|leadership| leadership.since) else {
             return Ok(());
         };
@@ -471,12 +479,12 @@ impl Lease {
             let (last, left) = self.most_left(record, |_| true);
             let last = last.max(since).max(self.last_frozen_at(at, None));
             let ends = last + self.pace.longest(left);
-            // An end that was held up is proposed again after the timeout of a request.
+            // A revoke that was held up is proposed again after the request timeout.
             let retry =
                 REVOKE_DELAY_MAX.max(RETRY_MIN + 2 * self.pace.longest(self.pace.election_timeout));
-            let due =
-                (ends + work).max(self.revokes_stalled_at.map_or(Time::ZERO, |at| at + retry));
-            if due < at && !self.is_being_renewed(lease) {
+            let deadline = (ends + revoke_delay)
+                .max(self.revokes_stalled_at.map_or(Time::ZERO, |at| at + retry));
+            if deadline < at && !self.is_being_renewed(lease) {
                 let ttl = record.checkpoint.map_or(record.ttl, |it| it.left);
                 let ttl = ttl.as_secs();
                 let over = at.since(last).as_millis();
@@ -491,9 +499,10 @@ impl Lease {
 
 impl Observer for Lease {
     fn observe_shell(&mut self, at: Time, seen: &ShellObservation<'_>) -> Result<(), Violation> {
-        // A leader may believe in a member of etcd whatever the rules are.
+        // A leader that believes that a member runs etcd omits grant indexes, whatever the apply
+        // rules are.
         if matches!(seen, ShellObservation::EtcdKnown { has_etcd_members: true, .. }) {
-            self.unnamed_until = LogIndex(u64::MAX);
+            self.grant_index_optional_until = LogIndex(u64::MAX);
             self.etcd.was_known = true;
         } else if let ShellObservation::EtcdRenews { term } = *seen {
             self.note_etcd_renewal(at, term);
@@ -546,14 +555,14 @@ impl Observer for Lease {
                 Ok(())
             }
             Observation::Committed { entries, .. } => {
-                let mut new = Ok(());
+                let mut checked = Ok(());
                 for entry in entries {
                     if entry.index > self.committed {
                         self.committed = entry.index;
-                        new = new.and_then(|()| self.check_committed(at, entry));
+                        checked = checked.and_then(|()| self.check_committed(at, entry));
                     }
                 }
-                new
+                checked
             }
             Observation::Finished { .. } => self.check_unexpired(at, REVOKE_DELAY_WITHOUT_FAULTS),
             _ => Ok(()),

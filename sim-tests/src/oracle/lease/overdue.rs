@@ -1,4 +1,5 @@
-//! Overdue leases keep their time across elections, and healthy ones cost no entries.
+//! An overdue lease keeps its remaining time across elections, and a healthy lease causes no log
+//! entries. A checkpoint is an entry that records a lease's remaining time.
 //!
 //! A lease is overdue if its client is late with the renewal, and healthy otherwise.
 //!
@@ -20,7 +21,8 @@ use super::{Checkpoint, Leadership, Lease, LeaseRecord};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OverdueSettings {
     checkpoint_interval: Duration,
-    /// Whether an entry has room for all checkpoints that are due, and the leader for that entry.
+    /// Whether the limits on checkpoints per entry and on pending requests have their usual size,
+    /// so that every checkpoint can be proposed in time.
     has_room: bool,
 }
 
@@ -35,8 +37,9 @@ impl OverdueSettings {
 }
 
 impl Lease {
-    /// Returns the latest time from which the leader may count, unless it was promoted later, and
-    /// the most that the lease can have had left then. Only a checkpoint that `counts` shortens it.
+    /// Returns the latest time from which the leader may count down the lease, unless it was
+    /// elected later, and the most time that the lease can have had left then. A checkpoint
+    /// shortens that time only if `counts` accepts it.
     pub(super) fn most_left(
         &self,
         record: &LeaseRecord,
@@ -50,7 +53,7 @@ impl Lease {
         match self.overdue_settings {
             // A renewal would have cleared the checkpoint first.
             None => (point.committed, point.left + extension),
-            // A renewal moves the deadline, also if its clear is lost.
+            // A renewal moves the deadline, even if the entry that clears the checkpoint is lost.
             Some(_) if record.renewed >= point.proposed => (record.renewed, record.ttl + extension),
             Some(_) => (point.committed, point.left + extension - self.pace.election_timeout),
         }
@@ -93,7 +96,8 @@ impl Lease {
     /// Checks a lease that has expired.
     pub(super) fn check_was_overdue(&self, lease: i64) -> Result<(), String> {
         let record = &self.records[&lease];
-        // A checkpoint waits a second for its entry, and a leader may be late without noticing.
+        // A checkpoint may wait a second before it is proposed, and a leader may be late without
+        // noticing. So only long leases must have had one.
         let is_long = record.ttl / 2 > Duration::from_secs(2) + self.pace.election_timeout;
         let is_owed = self.overdue_settings.is_some_and(|it| it.has_room) && !self.etcd.was_known;
         if is_long && is_owed && !record.has_had_checkpoint && !record.is_mixed_up {

@@ -1,4 +1,4 @@
-//! Checks the time that a member says is left of a lease.
+//! Checks the remaining time that a member reports in a `LeaseTimeToLive` response.
 
 use quorate_core::time::{Duration, Time};
 use quorate_proto::etcdserverpb as pb;
@@ -51,14 +51,15 @@ impl Lease {
         let Some(promised) = asked.promised.filter(|_| !record.is_mixed_up) else {
             return Ok(());
         };
-        let due = (promised + self.pace.shortest(record.ttl)).since(at);
-        if self.pace.shortest(due) < left + Duration::from_secs(1) {
+        let promised_left = (promised + self.pace.shortest(record.ttl)).since(at);
+        // The response has whole seconds, so it may be up to one second too low.
+        if self.pace.shortest(promised_left) < left + Duration::from_secs(1) {
             return Ok(());
         }
         let lease = asked.lease;
         let left = left.as_secs();
-        let due = due.as_millis();
-        Err(format!("lease {lease} has {left} s left, renewed for {due} ms"))
+        let promised_left = promised_left.as_millis();
+        Err(format!("lease {lease} has {left} s left, renewed for {promised_left} ms"))
     }
 
     /// At most the rest of the last possible renewal, or of a checkpoint, may be left.
@@ -71,7 +72,8 @@ impl Lease {
     ) -> Result<(), String> {
         let leadership = self.leadership.filter(|_| !self.is_being_renewed(asked.lease));
         let Some(Leadership { term, since: Some(since), .. }) = leadership else { return Ok(()) };
-        // A leader that wakes from a pause counts anew, without checkpoints that are on their way.
+        // A leader that wakes from a pause restarts its timers, and ignores checkpoints that it
+        // proposed before.
         let (last, given) = self.most_left(record, |it| it.term < term || it.proposed >= since);
         let last = last.max(since).max(self.last_frozen_at(at, Some(asked.member)));
         let whole = self.pace.longest(given);

@@ -146,14 +146,14 @@ fn compare_range(
         |kvs: &[KeyValue]| -> Vec<_> { kvs.iter().map(|kv| sort_key(target, kv)).collect() };
     field("order", &order(&expected.kvs), &order(&actual.kvs))?;
     compare_kvs(
-        &settle(target, &expected.kvs, expected.more),
-        &settle(target, &actual.kvs, expected.more),
+        &canonical_order(target, &expected.kvs, expected.more),
+        &canonical_order(target, &actual.kvs, expected.more),
     )
 }
 
-/// Equal sort keys may come in any order, and a limit may cut anywhere among the last of them. The
-/// result contains only what every member must answer alike.
-fn settle(target: SortTarget, kvs: &[KeyValue], more: bool) -> Vec<KeyValue> {
+/// Keys with equal sort values may come in any order, and a limit may cut anywhere within the last
+/// such group. Returns only the part that all members must answer alike, in a fixed order.
+fn canonical_order(target: SortTarget, kvs: &[KeyValue], more: bool) -> Vec<KeyValue> {
     let mut kvs = kvs.to_vec();
     if more && let Some(last) = kvs.last().map(|kv| sort_key(target, kv)) {
         kvs.retain(|kv| sort_key(target, kv) != last);

@@ -1,7 +1,10 @@
-//! Linearizability, checked in one pass over the revisions (oracle 1).
+//! Linearizability, checked in one pass over the revisions.
 //!
 //! Every response contains the store's revision, and every mutation creates exactly one, so a
 //! history is already ordered and no search is needed.
+//!
+//! A step is one committed call. Coordinates number the states and the steps between them
+//! alternately:
 //!
 //! ```text
 //!   truth   step 0: put a     step 1: put b          step 2: compact 2

@@ -1,9 +1,13 @@
-//! Rebuilds the steps of a history without a log, from the recorded changes of each revision.
+//! Rebuilds the steps (the committed calls, in order) of a history without a log, from the recorded
+//! changes of each revision.
 //!
 //! Each revision must have a cause: the operation that was answered with it, else an unanswered
 //! operation whose effect is exactly these changes, else the end of a lease. Effects without a
 //! revision of their own follow the revision in their header, in order of their calls unless the
 //! model requires another order.
+//!
+//! An "aside" is such a write that creates no revision: a compaction, a lease grant, or a delete
+//! that finds no key. A `place` is a position in the list of operations.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,17 +25,17 @@ pub(super) fn rebuild(
     settings: Settings,
 ) -> Result<Vec<Step>, String> {
     let mut rebuild = Rebuild::new(operations, settings)?;
-    rebuild.settle_asides();
+    rebuild.apply_asides();
     for change in changes {
         let next = rebuild.model.revision() + 1;
         if change.revision != next {
             let got = change.revision;
             return Err(format!("changes of revision {got} recorded where {next} was due"));
         }
-        rebuild.make(change)?;
-        rebuild.settle_asides();
+        rebuild.apply_change(change)?;
+        rebuild.apply_asides();
     }
-    rebuild.check_left(changes.last().map_or(1, |change| change.revision))?;
+    rebuild.check_all_applied(changes.last().map_or(1, |change| change.revision))?;
     Ok(rebuild.steps)
 }
 
@@ -60,12 +64,12 @@ impl<'a> Rebuild<'a> {
         let mut order: Vec<usize> = (0..operations.len()).collect();
         order.sort_by_key(|place| operations[*place].called);
         for place in order {
-            rebuild.sort_in(place)?;
+            rebuild.classify(place)?;
         }
         Ok(rebuild)
     }
 
-    fn sort_in(&mut self, place: usize) -> Result<(), String> {
+    fn classify(&mut self, place: usize) -> Result<(), String> {
         let operation = &self.operations[place];
         if operation.call.is_read() || !needs_step(&operation.call) {
             return Ok(());
@@ -95,22 +99,22 @@ impl<'a> Rebuild<'a> {
     }
 
     /// Finds the cause of a revision, and applies it.
-    fn make(&mut self, change: &Changes) -> Result<(), String> {
+    fn apply_change(&mut self, change: &Changes) -> Result<(), String> {
         let revision = change.revision;
         if let Some(place) = self.claims.remove(&revision) {
-            return self.make_as(place, change);
+            return self.apply_change_by(place, change);
         }
         if let Some(place) = self.find_revoke(change) {
-            return self.make_as(place, change);
+            return self.apply_change_by(place, change);
         }
         let operations = self.operations;
         let unknown = self.unknown.iter().copied();
         let touching = unknown.filter(|place| may_touch(&operations[*place].call, change));
         for place in touching.collect::<Vec<_>>() {
-            self.grant_first(&operations[place].call);
+            self.apply_unanswered_grants(&operations[place].call);
             if self.explains(&operations[place].call, change) {
                 self.unknown.retain(|other| *other != place);
-                return self.make_as(place, change);
+                return self.apply_change_by(place, change);
             }
         }
         let expiry = self.expiry(change).filter(|call| self.explains(call, change));
@@ -122,9 +126,9 @@ impl<'a> Rebuild<'a> {
         Ok(())
     }
 
-    fn make_as(&mut self, place: usize, change: &Changes) -> Result<(), String> {
+    fn apply_change_by(&mut self, place: usize, change: &Changes) -> Result<(), String> {
         let operation = &self.operations[place];
-        self.grant_first(&operation.call);
+        self.apply_unanswered_grants(&operation.call);
         if !self.explains(&operation.call, change) {
             let operation = name(operation);
             return Err(format!("{operation} does not explain what was recorded: {change:?}"));
@@ -156,8 +160,9 @@ impl<'a> Rebuild<'a> {
         Some(Call::LeaseRevoke(pb::LeaseRevokeRequest { id }))
     }
 
-    /// A lease whose grant was not answered exists if a key could be attached to it.
-    fn grant_first(&mut self, call: &Call) {
+    /// Applies the unanswered grants of the leases that a call names: such a lease must exist if
+    /// the call could use it.
+    fn apply_unanswered_grants(&mut self, call: &Call) {
         let mut wanted = Vec::new();
         collect_leases(call, &mut wanted);
         for lease in wanted {
@@ -174,14 +179,14 @@ impl<'a> Rebuild<'a> {
     }
 
     /// Applies all calls that were answered with the model's revision and did not create it.
-    fn settle_asides(&mut self) {
+    fn apply_asides(&mut self) {
         let revision = self.model.revision();
         let Some(mut waiting) = self.asides.remove(&revision) else { return };
         let mut deferred = 0;
         while let Some(place) = waiting.pop_front() {
             let operation = &self.operations[place];
-            self.grant_first(&operation.call);
-            let call = with_picked(&operation.call, &operation.outcome);
+            self.apply_unanswered_grants(&operation.call);
+            let call = with_chosen_id(&operation.call, &operation.outcome);
             let verdict = self.model.evaluate(&call, Compaction::Checked);
             let agrees = match (&operation.outcome, &verdict.reply) {
                 (Outcome::Ok(actual), Ok(expected)) => {
@@ -203,7 +208,7 @@ impl<'a> Rebuild<'a> {
         }
     }
 
-    fn check_left(&self, newest: i64) -> Result<(), String> {
+    fn check_all_applied(&self, newest: i64) -> Result<(), String> {
         let asides =
             self.asides.iter().filter_map(|(revision, all)| Some((revision, all.front()?)));
         let left = self.claims.iter().chain(asides).next();
@@ -232,8 +237,8 @@ fn txn_mutates(txn: &pb::TxnResponse) -> bool {
     })
 }
 
-/// The call, with the ID that the server chose.
-fn with_picked(call: &Call, outcome: &Outcome) -> Call {
+/// The call, with the lease ID that the server chose if the client left it open.
+fn with_chosen_id(call: &Call, outcome: &Outcome) -> Call {
     match (call, outcome) {
         (Call::LeaseGrant(grant), Outcome::Ok(Reply::LeaseGrant(reply))) if grant.id == 0 => {
             Call::LeaseGrant(pb::LeaseGrantRequest { id: reply.id, ..*grant })
@@ -242,8 +247,8 @@ fn with_picked(call: &Call, outcome: &Outcome) -> Call {
     }
 }
 
-/// Whether a call could have caused the first of these changes. The check is cheap, and `false` is
-/// always correct.
+/// A cheap filter for calls that could have caused the first of these changes. It may wrongly
+/// return `true`, but never `false`.
 fn may_touch(call: &Call, change: &Changes) -> bool {
     let Some(Event { kv: Some(kv), .. }) = change.events.first() else { return false };
     match call {

@@ -1,5 +1,8 @@
-//! Refusals have no revision, and the revision of answers about leases says nothing about leases:
-//! each must match the model in some state of its time window.
+//! Checks the responses that no revision places in the order of the history: refusals, which have
+//! no revision, and answers about leases, which can change without a new revision. Each must match
+//! the model in some state between its call and its return.
+//!
+//! A step is one committed call, and state N is the model after N steps.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +13,9 @@ use super::{Earliest, NAME, Step, name};
 use crate::history::{Call, History, Operation, Outcome, Reply, Truth};
 use crate::model::{Compaction, Model, has_too_many_ops};
 
-/// An operation that is not explained yet.
+/// An operation whose outcome has not matched any state so far.
 struct UnexplainedOperation {
+    /// Its position in the list of operations.
     place: usize,
     /// The last state that may explain it.
     last: usize,
@@ -37,12 +41,13 @@ pub(super) fn check(
     }
     let mut model = start.clone();
     let mut open: Vec<UnexplainedOperation> = Vec::new();
-    let mut was_aside = true;
+    let mut changed_leases_or_compaction = true;
     for state in 0..=steps.len() {
         open.extend(waiting.remove(&state).unwrap_or_default());
         open.retain_mut(|it| {
-            let is_due = std::mem::take(&mut it.is_new) || it.needs_keys || was_aside;
-            !(is_due && is_right(&model, &operations[it.place]))
+            let needs_check =
+                std::mem::take(&mut it.is_new) || it.needs_keys || changed_leases_or_compaction;
+            !(needs_check && is_right(&model, &operations[it.place]))
         });
         for late in open.iter().filter(|it| it.last <= state && !is_excused(history, it)) {
             let operation = &operations[late.place];
@@ -51,7 +56,7 @@ pub(super) fn check(
         open.retain(|it| it.last > state);
         if let Some(step) = steps.get(state) {
             let verdict = model.evaluate(&step.call, Compaction::Checked);
-            was_aside = verdict.effect.aside.is_some();
+            changed_leases_or_compaction = verdict.effect.aside.is_some();
             model.commit(verdict.effect);
         }
     }
@@ -99,8 +104,8 @@ fn explains(model: &Model, call: &Call, reply: &Reply) -> bool {
         (Call::LeaseTimeToLive(ask), Reply::LeaseTimeToLive(answer)) => {
             let mut keys = answer.keys.clone();
             keys.sort_unstable();
-            let due = if ask.keys { model.lease_keys(ask.id) } else { Vec::new() };
-            model.granted(ask.id) == answer.granted_ttl && due == keys
+            let expected = if ask.keys { model.lease_keys(ask.id) } else { Vec::new() };
+            model.granted(ask.id) == answer.granted_ttl && expected == keys
         }
         (Call::LeaseLeases(_), Reply::LeaseLeases(answer)) => {
             let mut ids: Vec<i64> = answer.leases.iter().map(|lease| lease.id).collect();
@@ -118,7 +123,7 @@ const fn is_about_leases(call: &Call) -> bool {
 
 /// Whether the answer may be stale: any member lists its own leases, and a renewal asks other
 /// members only if the lease is missing.
-fn may_be_late(operation: &Operation) -> bool {
+fn may_be_stale(operation: &Operation) -> bool {
     match (&operation.call, &operation.outcome) {
         (Call::LeaseLeases(_), _) => true,
         (Call::LeaseKeepAlive(_), Outcome::Ok(Reply::LeaseKeepAlive(answer))) => answer.ttl > 0,
@@ -126,17 +131,18 @@ fn may_be_late(operation: &Operation) -> bool {
     }
 }
 
-/// The first state that can have each lease that `start` lacks. Renewals are not compared before.
-fn births(steps: &[Step], start: &Model) -> BTreeMap<i64, usize> {
-    let mut births = BTreeMap::new();
+/// For each lease that `start` lacks, the first state that can have it. A renewal is not compared
+/// with earlier states.
+fn first_states_of_leases(steps: &[Step], start: &Model) -> BTreeMap<i64, usize> {
+    let mut first_states = BTreeMap::new();
     for (place, step) in steps.iter().enumerate() {
         if let Call::LeaseGrant(grant) = &step.call
             && !start.has_lease(grant.id)
         {
-            births.entry(grant.id).or_insert(place + 1);
+            first_states.entry(grant.id).or_insert(place + 1);
         }
     }
-    births
+    first_states
 }
 
 /// Operations without a step that must be explained, by the first state that may explain each.
@@ -146,7 +152,7 @@ fn waiting(
     windows: &Windows,
     start: &Model,
 ) -> BTreeMap<usize, Vec<UnexplainedOperation>> {
-    let born = births(steps, start);
+    let first_states = first_states_of_leases(steps, start);
     let mut has_step = vec![false; operations.len()];
     for place in steps.iter().filter_map(|step| step.operation) {
         has_step[place] = true;
@@ -162,9 +168,10 @@ fn waiting(
             continue;
         }
         let window = windows[place];
+        // Windows are in coordinates, in which state N is at 2N.
         let first = match &operation.call {
-            _ if !may_be_late(operation) => window.first.div_ceil(2),
-            Call::LeaseKeepAlive(ask) => born.get(&ask.id).copied().unwrap_or(0),
+            _ if !may_be_stale(operation) => window.first.div_ceil(2),
+            Call::LeaseKeepAlive(ask) => first_states.get(&ask.id).copied().unwrap_or(0),
             _ => 0,
         };
         let last = (window.last / 2).min(steps.len());
@@ -195,8 +202,9 @@ const fn is_about_state(refusal: Refusal) -> bool {
     )
 }
 
-/// Without a log, events that create no revision may explain a refusal: a compaction or lease
-/// change that was not answered, or the expiry of a lease.
+/// Whether an unmatched outcome is no violation, because the history has no log. Events that create
+/// no revision are then not recorded, and may explain a refusal: a compaction or lease change that
+/// was not answered, or the expiry of a lease.
 fn is_excused(history: &History, open: &UnexplainedOperation) -> bool {
     let operation = &history.operations[open.place];
     // Such a history does not contain the times at which leases end.

@@ -1,4 +1,5 @@
-//! Executes every step and every read on the model, and notes the position of each operation.
+//! Executes every step (a committed call) and every read on the model, and notes the position of
+//! each operation in the order of the history.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +9,12 @@ use super::{Earliest, NAME, Step, agree, name, needs_step};
 use crate::history::{Call, Operation, Outcome, Reply};
 use crate::model::{Aside, Compaction, Model, Verdict, key_written_twice};
 
-/// The position of an operation: states have even coordinates, steps odd ones. An operation that
-/// takes effect early and is answered later, like a physical compaction, has the answer's
-/// coordinate as `first`: a later operation may not come before the answer, and an earlier one may
-/// not come after the effect.
+/// The range of coordinates at which an operation may have happened. State N has the coordinate 2N,
+/// and the step after it has 2N + 1.
+///
+/// A physical compaction takes effect early and is answered later. Its `first` is the coordinate of
+/// the answer, and its `last` that of the effect. So a later operation may not come before the
+/// answer, and an earlier one may not come after the effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stretch {
     pub(super) first: usize,
@@ -36,9 +39,9 @@ pub(super) fn replay(
 ) -> Places {
     let mut replay = Replay::new(operations, steps, start, earliest);
     for (place, step) in steps.iter().enumerate() {
-        replay.take(place, step);
+        replay.apply_step(place, step);
     }
-    replay.read_segment(2 * steps.len());
+    replay.check_reads(2 * steps.len());
     let Replay { model, places, reads, late, .. } = replay;
     for place in reads.into_iter().chain(late.into_values().flatten()) {
         let operation = &operations[place];
@@ -93,7 +96,7 @@ impl<'a> Replay<'a> {
         Self { operations, model, places, reads, since: 0, late: BTreeMap::new(), earliest }
     }
 
-    fn take(&mut self, place: usize, step: &Step) {
+    fn apply_step(&mut self, place: usize, step: &Step) {
         let coordinate = 2 * place + 1;
         let verdict = self.model.evaluate(&step.call, Compaction::Checked);
         if let Some(operation) = step.operation {
@@ -109,7 +112,7 @@ impl<'a> Replay<'a> {
             self.places.compactions.push((coordinate, revision));
         }
         if !verdict.effect.events.is_empty() {
-            self.read_segment(coordinate - 1);
+            self.check_reads(coordinate - 1);
             self.since = coordinate + 1;
         }
         self.model.commit(verdict.effect);
@@ -134,8 +137,8 @@ impl<'a> Replay<'a> {
         is_later
     }
 
-    /// Checks the reads at the model's revision, whose last state is at `last`.
-    fn read_segment(&mut self, last: usize) {
+    /// Checks the reads at the model's revision. `last` is the coordinate of its last state.
+    fn check_reads(&mut self, last: usize) {
         while let Some(place) = self.reads.last().copied() {
             let operation = &self.operations[place];
             let revision = revision_of(operation);
@@ -172,7 +175,7 @@ fn compare(operation: &Operation, call: &Call, verdict: &Verdict) -> Result<(), 
         (Outcome::Ok(actual), Ok(expected)) => {
             match agree::difference(&operation.call, expected, actual) {
                 Some(difference) => says(difference),
-                None => compare_picked(call, actual).or_else(says),
+                None => compare_chosen_id(call, actual).or_else(says),
             }
         }
         (Outcome::Ok(_), Err(refusal)) => {
@@ -200,7 +203,7 @@ fn explained(refusal: Refusal, call: &Call) -> String {
 }
 
 /// An ID chosen by the server must be the one in the log.
-fn compare_picked(call: &Call, actual: &Reply) -> Result<(), String> {
+fn compare_chosen_id(call: &Call, actual: &Reply) -> Result<(), String> {
     match (call, actual) {
         (Call::LeaseGrant(grant), Reply::LeaseGrant(reply))
             if grant.id != 0 && grant.id != reply.id =>

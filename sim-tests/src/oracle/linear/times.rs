@@ -1,4 +1,7 @@
 //! Real time: an operation that returned before another was called must come before it.
+//!
+//! A coordinate is a position in the order of committed calls, which the replay has assigned. A
+//! `Stretch` is a range of coordinates, and a `place` is a position in the list of operations.
 
 use quorate_proto::etcdserverpb::{self as pb, request_op::Request};
 
@@ -6,7 +9,8 @@ use super::replay::{Places, Stretch};
 use super::{Earliest, NAME, name};
 use crate::history::{Call, Operation, Outcome, Reply};
 
-/// For each operation, the coordinates between the operations before it and those after it.
+/// For each operation, the coordinates that real time allows: after all operations that returned
+/// before its call, and before all that were called after its return.
 pub(super) type Windows = Vec<Stretch>;
 
 /// Checks the order, and that no read below the compacted revision was answered after the
@@ -42,7 +46,8 @@ pub(super) fn check(
     if misplaced.is_empty() {
         return all;
     }
-    // A stale read would close the windows of correct refusals that came before it.
+    // The windows are computed again without the misplaced operations. Otherwise a stale read would
+    // make correct refusals before it look wrong.
     for place in misplaced {
         places.operations[place] = None;
     }
@@ -87,9 +92,14 @@ fn windows(operations: &[Operation], places: &Places) -> Windows {
     windows
 }
 
-fn check_compaction(operation: &Operation, places: &Places, stands: usize) -> Result<(), String> {
+fn check_compaction(
+    operation: &Operation,
+    places: &Places,
+    earliest_coordinate: usize,
+) -> Result<(), String> {
     let Outcome::Ok(reply) = &operation.outcome else { return Ok(()) };
-    let passed = places.compactions.partition_point(|(coordinate, _)| *coordinate <= stands);
+    let passed =
+        places.compactions.partition_point(|(coordinate, _)| *coordinate <= earliest_coordinate);
     let compacted = places.compactions[..passed].last().map_or(-1, |(_, revision)| *revision);
     let read = lowest_revision(&operation.call, reply);
     if let Some(revision) = read.filter(|revision| *revision < compacted) {

@@ -1,4 +1,4 @@
-//! Once faults end within a quorum, the cluster works again (oracle 9, second half).
+//! Once faults end within a quorum, the cluster works again.
 //!
 //! ```text
 //!   Healed ---- 10 election timeouts ----> one leader, known to all of the quorum
@@ -19,9 +19,10 @@ use quorate_io_sim::world::observe::{
 };
 
 const NAME: &str = "liveness";
-/// A client may give up fewer calls than this by chance. It may also give up any number of calls if
-/// it waited at most five election timeouts for all of them: some clients wait for one second, and
-/// the way to a leader and back may take as long, several times in a row while one link is slow.
+/// A client that was never served is a violation only if it gave up at least this many calls, and
+/// waited more than five election timeouts for them in total. Less can happen by chance: some
+/// clients wait for only one second, and a round trip to the leader may take that long several
+/// times in a row while one link is slow.
 const GIVEN_UP_MIN: u32 = 3;
 
 /// Timeouts and clock drift of the cluster under test.
@@ -75,14 +76,16 @@ pub struct Liveness {
     roles: BTreeMap<MemberId, Role>,
     /// Applied index of each member, and its digest if it reported one at that index.
     applied: BTreeMap<MemberId, (u64, Option<u64>)>,
-    /// The entry of the newest member list.
+    /// The index of the newest member list.
     listed: u64,
     healed: Option<Healed>,
-    /// Calls after the cluster had to work again. `given_up` counts unanswered calls to members of
-    /// the quorum; `served` contains the clients that any member answered.
+    /// For each client, its unanswered calls to members of the quorum after the deadline in
+    /// `healed`.
     given_up: BTreeMap<ClientId, UnansweredCalls>,
+    /// The clients that any member has answered in a call after that deadline.
     served: BTreeSet<ClientId>,
-    /// Calls made after that time: time of the call, and whether it went to the quorum.
+    /// The open calls made after that deadline: the time of each, and whether it went to the
+    /// quorum.
     late_calls: BTreeMap<CallId, (Time, bool)>,
 }
 
@@ -96,10 +99,12 @@ struct UnansweredCalls {
     waited: Duration,
 }
 
+/// The end of the faults.
 #[derive(Debug)]
 struct Healed {
     quorum: Vec<MemberId>,
     deadline: Time,
+    /// Whether the whole quorum has followed one leader since then.
     is_led: bool,
 }
 
@@ -145,11 +150,11 @@ impl Liveness {
                 self.late_calls.insert(*call, (at, healed.quorum.contains(member)));
             }
             Observation::Returned { client, call, outcome } => {
-                let Some((called, is_due)) = self.late_calls.remove(call) else { return };
+                let Some((called, went_to_quorum)) = self.late_calls.remove(call) else { return };
                 if *outcome != Outcome::Unknown {
                     self.served.insert(*client);
                 }
-                if *outcome != Outcome::Unknown || !is_due {
+                if *outcome != Outcome::Unknown || !went_to_quorum {
                     return;
                 }
                 let first = UnansweredCalls { since: at, calls: 0, waited: Duration::ZERO };
@@ -180,7 +185,8 @@ impl Liveness {
         }
         let is_led = self.leader(&healed.quorum).is_some();
         if !is_led && at > healed.deadline {
-            let views: Vec<String> = healed.quorum.iter().map(|id| self.view_of(*id)).collect();
+            let views: Vec<String> =
+                healed.quorum.iter().map(|id| self.describe_role(*id)).collect();
             return Err(format!(
                 "no leader 10 election timeouts after healing: {}",
                 views.join(", ")
@@ -192,7 +198,7 @@ impl Liveness {
         Ok(())
     }
 
-    fn view_of(&self, member: MemberId) -> String {
+    fn describe_role(&self, member: MemberId) -> String {
         match self.roles.get(&member) {
             Some(Role { term, leader: Some(leader), .. }) => {
                 format!("{member} follows {leader} in term {term}")

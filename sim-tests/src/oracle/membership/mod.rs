@@ -1,4 +1,4 @@
-//! Raft's configuration and the stored members are equal (oracle 8).
+//! Raft's configuration and the stored members are equal.
 //!
 //! ```text
 //!   log:   add 4 @17      promote 4 @30      remove 1 @42
@@ -6,12 +6,12 @@
 //!          = what raft counts = what is stored = what members show, at every entry, everywhere
 //! ```
 //!
-//! - `ConfState` in replicas, stores, log metadata and snapshots, and the member list that members
-//!   show, are equal to this list at their entry;
+//! - `ConfState` in Raft, stores, log metadata and snapshots, and the member list that members
+//!   show, are equal to the replayed list at their index;
 //! - an answered change was made, and the answer shows the resulting members; a change that was
 //!   finally refused is never made; none is made twice;
-//! - a member stops as removed only if it was removed, and another member knows so: otherwise the
-//!   others may need its vote to find out;
+//! - a member stops as removed only if it was removed, and another member has applied the removal:
+//!   otherwise the others may need its vote to learn of the removal;
 //! - a member that uses a new configuration from an entry on knows after every crash that the entry
 //!   is committed: a removed member may not exist any more to tell it.
 //!
@@ -44,15 +44,15 @@ pub struct Membership {
     member_lists: BTreeMap<u64, (ConfChange, MemberList)>,
     committed: u64,
     /// The last committed entry that each running member received.
-    handed: BTreeMap<MemberId, u64>,
+    last_delivered: BTreeMap<MemberId, u64>,
     /// For each member, over all its restarts: the newest entry whose configuration it used. The
     /// configuration of a snapshot counts on arrival, before the snapshot is durable, because it
     /// removes no member.
-    counted: BTreeMap<MemberId, u64>,
+    used_configuration: BTreeMap<MemberId, u64>,
     /// The newest snapshot that each member received since its start. The member may have committed
     /// the same entries before.
     received: BTreeMap<MemberId, u64>,
-    /// For each member, over all its restarts: the newest entry that its state has had.
+    /// For each member, over all its restarts: the highest index that it has applied.
     reached: BTreeMap<MemberId, u64>,
     asked: BTreeMap<CallId, Request>,
     /// The change of each call, from the time at which it is proposed or forwarded.
@@ -74,7 +74,7 @@ impl Observer for Membership {
         }
         let checked = match seen {
             Observation::Committed { member, entries } => {
-                self.handed.extend(entries.last().map(|entry| (*member, entry.index.0)));
+                self.last_delivered.extend(entries.last().map(|entry| (*member, entry.index.0)));
                 entries.iter().try_for_each(|it| self.commit(it))
             }
             Observation::Persisting { member, snapshot: Some(metadata), .. } => {
@@ -83,9 +83,10 @@ impl Observer for Membership {
             }
             Observation::ConfState { member, index, conf_state } => {
                 let is_received = self.received.get(member) == Some(&index.0);
-                if !is_received && self.handed.get(member).is_some_and(|handed| index.0 <= *handed)
+                if !is_received
+                    && self.last_delivered.get(member).is_some_and(|last| index.0 <= *last)
                 {
-                    self.counted.insert(*member, index.0);
+                    self.used_configuration.insert(*member, index.0);
                 }
                 self.check_group(index.0, conf_state, || format!("member {member} counts"))
             }
@@ -121,7 +122,7 @@ impl Observer for Membership {
             Observation::Returned { call, outcome, .. } => self.check_answer(*call, outcome),
             Observation::Stopped { member, why: Stop::Removed } => self.check_stop(*member),
             Observation::DiskReplaced { member } => {
-                self.counted.remove(member);
+                self.used_configuration.remove(member);
                 Ok(())
             }
             _ => Ok(()),
@@ -154,7 +155,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Whether the change was made. The initial members' changes have no number.
+    /// Whether the change with this request ID took effect. The initial members' changes have ID 0.
     fn is_made(&self, id: RequestId) -> bool {
         id != RequestId(0) && self.member_lists.values().any(|(change, _)| change.id == id.get())
     }
@@ -177,7 +178,7 @@ impl Membership {
         }
     }
 
-    /// Metadata without an index was never written.
+    /// Checks the configuration in snapshot metadata. Metadata with term 0 was never written.
     fn check_metadata(
         &self,
         metadata: &SnapshotMetadata,
@@ -195,12 +196,12 @@ impl Membership {
         log: &LogContents,
         stored: &SnapshotMetadata,
     ) -> Result<(), String> {
-        self.handed.remove(&member);
+        self.last_delivered.remove(&member);
         self.received.remove(&member);
         let known = log.hard_state.commit.max(log.metadata.index).max(stored.index).0;
-        match self.counted.get(&member) {
-            Some(counted) if *counted > known => Err(format!(
-                "member {member} used the configuration of entry {counted}, but after its start \
+        match self.used_configuration.get(&member) {
+            Some(used) if *used > known => Err(format!(
+                "member {member} used the configuration of entry {used}, but after its start \
                  knows only that entry {known} is committed"
             )),
             _ => Ok(()),
@@ -218,8 +219,8 @@ impl Membership {
         if member_list.list().eq(shown) {
             return Ok(());
         }
-        let due: Vec<_> = member_list.list().collect();
-        Err(format!("at entry {index} member {member} shows {list:?}, should be {due:?}"))
+        let expected: Vec<_> = member_list.list().collect();
+        Err(format!("at entry {index} member {member} shows {list:?}, should be {expected:?}"))
     }
 
     fn check_answer(&mut self, call: CallId, outcome: &Outcome) -> Result<(), String> {
@@ -258,10 +259,10 @@ impl Membership {
             _ => return Ok(()),
         };
         let wanted = change_of(&request).map(|(kind, id, _)| (kind, id));
-        let is_it = |(change, member_list): &(ConfChange, MemberList)| {
+        let is_requested_change = |(change, member_list): &(ConfChange, MemberList)| {
             wanted == Some((change.r#type(), change.node_id)) && shows(shown, member_list)
         };
-        let is_true = self.member_lists.values().any(is_it);
+        let is_true = self.member_lists.values().any(is_requested_change);
         is_true.then_some(()).ok_or_else(|| {
             format!("{request:?} was answered with {shown:?}, which no such change produced")
         })

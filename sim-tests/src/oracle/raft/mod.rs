@@ -1,4 +1,4 @@
-//! Raft's invariants, checked at every event (oracle 5).
+//! Raft's invariants, checked at every event.
 //!
 //! - *election safety*: at most one leader per term;
 //! - *log matching*: entries of equal index and term are equal, and so are those before them;
@@ -98,8 +98,8 @@ impl ConfState {
 }
 
 impl Configurations {
-    /// The configuration of a starting member counts only if none is known: other members may still
-    /// use the one before the newest change.
+    /// Adopts the configuration of a starting member, but only if none is known yet: other members
+    /// may still use the configuration from before the newest change.
     fn start(&mut self, state: &raftpb::ConfState, index: u64) {
         if self.newest.voters.is_empty() {
             self.newest.voters = state.voters.iter().copied().collect();
@@ -126,7 +126,8 @@ impl Configurations {
             }
         }
         let before = std::mem::replace(&mut self.newest, next);
-        // The first configuration of a cluster has no smaller predecessor.
+        // The bootstrap entries add the first members one by one, but these partial configurations
+        // never decide anything.
         self.before = if entry.term.0 > BOOTSTRAP_TERM { before } else { self.newest.clone() };
         self.index = entry.index.0;
     }
@@ -267,14 +268,14 @@ impl Raft {
             return Ok(());
         }
         let index = entry.index.0;
-        let settled = self.committed.last_key_value().map_or(0, |(last, _)| *last);
+        let last_committed = self.committed.last_key_value().map_or(0, |(last, _)| *last);
         let log = &self.logs.of(member).accepted;
         let first = batch.first().map_or(index, |entry| entry.index.0);
         let term_at = |at: u64| match at.checked_sub(first) {
             Some(place) => batch.get(place as usize).map(|entry| entry.term.0),
             None => log.term(at),
         };
-        let mut before = self.changes.range(settled + 1..index.max(settled + 1));
+        let mut before = self.changes.range(last_committed + 1..index.max(last_committed + 1));
         if let Some((open, _)) = before.find(|(at, term)| term_at(**at) == Some(**term)) {
             return Err(format!(
                 "member {member} writes membership change {index} while change {open} is not \
@@ -285,11 +286,11 @@ impl Raft {
         Ok(())
     }
 
-    /// A committed entry is never replaced by an entry of the term in which it was committed, or a
-    /// later one. Entries of earlier terms may arrive late: a paused leader writes its own before
-    /// it learns that it was deposed, and a slow follower writes what it received. Those replace it
-    /// only on a member that does not know of the commit and cannot have been in its quorum,
-    /// because its log ends in an earlier term.
+    /// A committed entry is never replaced by an entry of the term in which it was committed, or of
+    /// a later term. Entries of earlier terms may arrive late: a paused leader writes its own
+    /// entries before it learns that it was deposed, and a slow follower writes what it has
+    /// received. Such an entry may replace the committed one only on a member that does not know of
+    /// the commit, and that cannot have been in the commit's quorum.
     fn check_committed_not_replaced(
         &mut self,
         member: MemberId,
@@ -349,8 +350,8 @@ impl Raft {
         }
         let has = |id: u64| {
             self.logs.get(MemberId(id)).is_some_and(|log| {
-                // A member that lost its disk counts with what it had acknowledged: it must not
-                // vote without that.
+                // A member that lost its disk still counts with the entries that it had
+                // acknowledged, because it must not vote until it has them again.
                 log.durable.has(index, term)
                     || log.forgotten.as_ref().is_some_and(|disk| disk.has(index, term))
             })

@@ -1,4 +1,4 @@
-//! Watches (oracle 2): compares each watch stream with the committed changes.
+//! Compares each watch stream with the committed changes. A frame is one response on a stream.
 //!
 //! The correct contents of a watch are known: the events of its keys, from its start revision on.
 //! So each watch is replayed: every response must begin with the next revision that has events for
@@ -58,17 +58,18 @@ pub(super) fn review(history: &History, start: Model, earliest: &mut Earliest) {
     }
 }
 
-/// The ground truth.
+/// What really happened, to check a frame against.
 #[derive(Clone, Copy)]
 struct GroundTruth<'a> {
     /// The model after all changes.
     model: &'a Model,
     compactions: &'a Compactions,
-    /// The arrival of the frame that is checked. A later compaction explains nothing in it.
+    /// When the frame that is being checked arrived. A later compaction cannot justify its
+    /// contents.
     now: Time,
 }
 
-/// Revisions that were compacted, or may have been, each with the earliest time of that.
+/// Revisions that were compacted, or may have been, each with the earliest time of that compaction.
 type Compactions = BTreeMap<i64, Time>;
 
 impl GroundTruth<'_> {
@@ -136,7 +137,8 @@ struct Watch {
     next: i64,
     /// Whether it was cancelled.
     is_over: bool,
-    /// Whether it was cancelled for compaction, and its client may still cancel it.
+    /// Whether the member cancelled it, for a compaction or a lost permission. Its ID then stays in
+    /// use until the client cancels it too.
     holds_id: bool,
     /// Events of a revision that arrived in fragments so far.
     partial: Vec<Event>,
@@ -155,17 +157,18 @@ impl Stream {
         }
     }
 
-    /// Checks a response. If a wrong event came in an earlier fragment, `arrival` becomes its time.
+    /// Checks a response. If a wrong event came in an earlier fragment, `arrival` is set to the
+    /// time of that fragment.
     fn response(
         &mut self,
-        truths: GroundTruth,
+        truth: GroundTruth,
         response: &pb::WatchResponse,
         arrival: &mut u64,
     ) -> Result<(), String> {
-        let truth = truths.model;
+        let model = truth.model;
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        if revision > truth.revision() {
-            let newest = truth.revision();
+        if revision > model.revision() {
+            let newest = model.revision();
             return Err(format!("a frame of revision {revision}; the newest is {newest}"));
         }
         if response.created {
@@ -174,10 +177,11 @@ impl Stream {
         if response.watch_id == -1 && response.canceled {
             return Ok(());
         }
+        // As in etcd, ID -1 marks a progress notification for all watches of the stream.
         if response.watch_id == -1 {
             let mut open = self.watches.iter_mut().filter(|(_, watch)| !watch.is_over);
             return open.try_for_each(|(id, watch)| {
-                watch.progress(truth, revision).map_err(|what| format!("watch {id}: {what}"))
+                watch.progress(model, revision).map_err(|what| format!("watch {id}: {what}"))
             });
         }
         let id = response.watch_id;
@@ -188,11 +192,11 @@ impl Stream {
             Err("a frame after its end".to_owned())
         } else if response.canceled {
             let cancels = self.cancels.entry(id).or_default();
-            watch.canceled(truths, response, cancels)
+            watch.canceled(truth, response, cancels)
         } else if response.events.is_empty() {
-            watch.progress(truth, revision)
+            watch.progress(model, revision)
         } else {
-            watch.events(truths, response, revision, arrival)
+            watch.events(truth, response, revision, arrival)
         };
         checked.map_err(|what| format!("watch {id}: {what}"))
     }
@@ -201,13 +205,13 @@ impl Stream {
         let Some(request) = self.asked.pop_front() else {
             return Err("a watch was created without a request".to_owned());
         };
-        let reason = self.reason_against(&request);
+        let reason = self.reason_to_refuse(&request);
         if response.canceled {
             let is_justified = reason.is_some()
                 || self.holds_id(request.watch_id)
                 || is_denied(response)
                 || is_limited(response)
-                || is_overtaken(response);
+                || is_refused_after_auth_change(response);
             return is_justified
                 .then_some(())
                 .ok_or_else(|| format!("refused for no reason: {}", response.cancel_reason));
@@ -238,7 +242,7 @@ impl Stream {
     }
 
     /// The reason for which a watch must be refused.
-    fn reason_against(&self, request: &pb::WatchCreateRequest) -> Option<&'static str> {
+    fn reason_to_refuse(&self, request: &pb::WatchCreateRequest) -> Option<&'static str> {
         let pb::WatchCreateRequest { key, range_end, start_revision, watch_id, .. } = request;
         let is_open = range_end.is_empty() || range_end.as_ref() == [0];
         if *start_revision < 0 {
@@ -271,15 +275,15 @@ impl Watch {
     }
 
     /// The first revision from `next` to `until` with events for this watch, and the events.
-    fn due(&self, truth: &Model, until: i64) -> Option<(i64, Vec<Event>)> {
-        (self.next..=until.min(truth.revision())).find_map(|revision| {
-            let events = truth.events(revision).iter();
+    fn next_events(&self, model: &Model, until: i64) -> Option<(i64, Vec<Event>)> {
+        (self.next..=until.min(model.revision())).find_map(|revision| {
+            let events = model.events(revision).iter();
             let events: Vec<Event> = events.filter(|event| self.wants(event)).cloned().collect();
             (!events.is_empty()).then_some((revision, events))
         })
     }
 
-    fn progress(&mut self, truth: &Model, revision: i64) -> Result<(), String> {
+    fn progress(&mut self, model: &Model, revision: i64) -> Result<(), String> {
         let start = self.request.start_revision;
         if start > revision {
             return Err(format!("progress to {revision}, but it starts at {start}"));
@@ -287,7 +291,7 @@ impl Watch {
         if !self.partial.is_empty() {
             return Err(format!("progress to {revision} between two fragments"));
         }
-        if let Some((missing, _)) = self.due(truth, revision) {
+        if let Some((missing, _)) = self.next_events(model, revision) {
             return Err(format!("progress to {revision}, but revision {missing} was never sent"));
         }
         self.next = self.next.max(revision + 1);
@@ -296,7 +300,7 @@ impl Watch {
 
     fn canceled(
         &mut self,
-        truths: GroundTruth,
+        truth: GroundTruth,
         response: &pb::WatchResponse,
         cancels: &mut u32,
     ) -> Result<(), String> {
@@ -310,7 +314,7 @@ impl Watch {
             let next = self.next;
             return Err(format!("cancelled for compaction {compacted}, but it was at {next}"));
         }
-        if compacted != 0 && !truths.is_compacted(compacted..=compacted) {
+        if compacted != 0 && !truth.is_compacted(compacted..=compacted) {
             return Err(format!("cancelled for compaction {compacted}, which never happened"));
         }
         self.is_over = true;
@@ -319,7 +323,7 @@ impl Watch {
 
     fn events(
         &mut self,
-        truths: GroundTruth,
+        truth: GroundTruth,
         response: &pb::WatchResponse,
         revision: i64,
         arrival: &mut u64,
@@ -341,15 +345,15 @@ impl Watch {
             if at > revision {
                 return Err(format!("an event of revision {at} in a frame of {revision}"));
             }
-            self.events_of(truths, at, sent)?;
+            self.events_of(truth, at, sent)?;
         }
         self.arrivals.clear();
         Ok(())
     }
 
     /// Checks the complete events of one revision.
-    fn events_of(&mut self, truths: GroundTruth, at: i64, sent: &[Event]) -> Result<(), String> {
-        let truth = truths.model;
+    fn events_of(&mut self, truth: GroundTruth, at: i64, sent: &[Event]) -> Result<(), String> {
+        let model = truth.model;
         let start = self.request.start_revision;
         if at < start {
             return Err(format!("revision {at} came, but the watch starts at {start}"));
@@ -358,45 +362,51 @@ impl Watch {
             let next = self.next;
             return Err(format!("revision {at} again or too late: {next} was next"));
         }
-        let Some((revision, due)) = self.due(truth, at) else {
+        let Some((revision, expected)) = self.next_events(model, at) else {
             return Err(format!("events of revision {at}, which has none for this watch"));
         };
         if revision != at {
             return Err(format!("revision {at} came, but {revision} was due first"));
         }
-        let is_same =
-            |(due, sent): (&Event, &Event)| due.r#type == sent.r#type && due.kv == sent.kv;
-        let is_all = |due: &[Event]| due.len() == sent.len() && due.iter().zip(sent).all(is_same);
+        let is_same = |(expected, sent): (&Event, &Event)| {
+            expected.r#type == sent.r#type && expected.kv == sent.kv
+        };
+        let is_all = |expected: &[Event]| {
+            expected.len() == sent.len() && expected.iter().zip(sent).all(is_same)
+        };
         // A compaction to this revision keeps only the last change of each key, as in etcd.
-        let may_lack_some = truths.is_compacted(at..=at);
-        let is_right = is_all(&due) || (may_lack_some && is_all(&last_changes(&due)));
+        let may_lack_some = truth.is_compacted(at..=at);
+        let is_right = is_all(&expected) || (may_lack_some && is_all(&last_changes(&expected)));
         if !is_right {
-            return Err(format!("revision {at} came as {sent:?}, should be {due:?}"));
+            return Err(format!("revision {at} came as {sent:?}, should be {expected:?}"));
         }
-        sent.iter().try_for_each(|event| self.prev_kv(truths, at, event))?;
+        sent.iter().try_for_each(|event| self.prev_kv(truth, at, event))?;
         self.next = at + 1;
         Ok(())
     }
 
     /// Checks the previous value. It may be missing if the previous revision is compacted.
-    fn prev_kv(&self, truths: GroundTruth, at: i64, event: &Event) -> Result<(), String> {
+    fn prev_kv(&self, truth: GroundTruth, at: i64, event: &Event) -> Result<(), String> {
         let Some(prev) = &event.prev_kv else {
-            return self.missing_prev_kv(truths, at, event);
+            return self.missing_prev_kv(truth, at, event);
         };
         let key = event.kv.as_ref().map_or(&[][..], |kv| &kv.key);
-        let due = truths.model.kv_at(key, at - 1).filter(|_| self.request.prev_kv);
-        if due == Some(prev) {
+        let expected = truth.model.kv_at(key, at - 1).filter(|_| self.request.prev_kv);
+        if expected == Some(prev) {
             return Ok(());
         }
-        Err(format!("revision {at} came with a wrong prev_kv: it is {prev:?}, should be {due:?}"))
+        Err(format!(
+            "revision {at} came with a wrong prev_kv: it is {prev:?}, should be {expected:?}"
+        ))
     }
 
-    fn missing_prev_kv(&self, truths: GroundTruth, at: i64, event: &Event) -> Result<(), String> {
+    fn missing_prev_kv(&self, truth: GroundTruth, at: i64, event: &Event) -> Result<(), String> {
         let Some(kv) = &event.kv else { return Ok(()) };
-        // etcd sends none for a key that its revision has created, even if it has deleted it first.
+        // etcd sends no `prev_kv` for a key that was created in this revision, even if the same
+        // revision deleted the key first.
         let is_new = event.r#type() == EventType::Put && kv.create_revision == kv.mod_revision;
-        let has_prev = !is_new && truths.model.kv_at(&kv.key, at - 1).is_some();
-        if self.request.prev_kv && has_prev && !truths.is_compacted(at..) {
+        let has_prev = !is_new && truth.model.kv_at(&kv.key, at - 1).is_some();
+        if self.request.prev_kv && has_prev && !truth.is_compacted(at..) {
             return Err(format!("revision {at} came without its prev_kv"));
         }
         Ok(())
@@ -413,8 +423,9 @@ fn is_limited(response: &pb::WatchResponse) -> bool {
     response.cancel_reason.starts_with("quorate: limit ")
 }
 
-/// Whether an auth change came between the shell's look at the caller and the state's check.
-fn is_overtaken(response: &pb::WatchResponse) -> bool {
+/// Whether the watch was refused because auth changed between the caller's authentication and the
+/// permission check.
+fn is_refused_after_auth_change(response: &pb::WatchResponse) -> bool {
     let reasons = ["revision of auth store is old", "user name is empty"];
     reasons.iter().any(|reason| response.cancel_reason.ends_with(reason))
 }

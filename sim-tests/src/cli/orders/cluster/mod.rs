@@ -1,8 +1,11 @@
-//! Three members go through one membership change: the runs that the search of `Replica` visits.
+//! The model in which the search tests `Replica`, a member's Raft state machine: three members go
+//! through one membership change.
 //!
-//! In the prompt order, the first source with inputs hands all of them to its member, which then
-//! drains. When no source has any, the next stage of [`SCRIPT`] begins. After the script, timers
-//! fire in rounds until the members have converged. [`Cluster::deviations`] lists all other orders.
+//! A source is one queue of inputs to a member: its log, its state machine, a link or its timer. In
+//! the default ("prompt") order, the first source with inputs hands all of them to its member,
+//! which then "drains": it executes all its outputs. When no source has inputs, the next stage of
+//! [`SCRIPT`] begins. After the script, timers fire in rounds until the members have converged. A
+//! deviation is any other action, and [`Cluster::deviations`] lists them.
 
 mod words;
 
@@ -24,7 +27,8 @@ const ELECTION_ROUNDS: u8 = 4;
 /// Rounds without faults after which the members must have converged: ten election timeouts.
 const CONVERGENCE_ROUNDS: u8 = 20;
 
-/// Member 1 leads first. Member 3 is a founder, unless the change adds it.
+/// The changes to try. Member 1 leads first. Member 3 is an initial member, unless the change adds
+/// it.
 const CHANGES: [Change; 4] = [
     Change { kind: ConfChangeType::ConfChangeRemoveNode, member: 1 },
     Change { kind: ConfChangeType::ConfChangeRemoveNode, member: 2 },
@@ -34,7 +38,7 @@ const CHANGES: [Change; 4] = [
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Any members crash or are cut off, as far as the bounds allow, or none.
+    /// Any number of members crash or are cut off, from none up to the bound on faults.
     Fault,
     /// Each member that leads proposes a write.
     Write,
@@ -42,13 +46,13 @@ enum Stage {
     Elect,
     /// Each member that leads proposes the change.
     Change,
-    /// All stores sync, so that the logs are cut.
+    /// All stores sync, so that the logs are compacted.
     Sync,
     /// Members restart, and are connected again.
     Heal,
     /// Each member's timer fires once.
     Round,
-    /// Sources that were delayed for long continue.
+    /// Sources with a long delay continue.
     Resume,
 }
 
@@ -70,7 +74,7 @@ pub(super) struct Bounds {
 enum Kind {
     Log,
     State,
-    /// The messages of that member. A member's own number stands for the reports of its transport.
+    /// The link from this member. A member's own number stands for the reports of its transport.
     Link(u64),
     Timer,
 }
@@ -108,8 +112,8 @@ pub(super) enum Action {
         source: Source,
         drains: bool,
     },
-    /// A member takes only so many inputs. The source then waits until all others are empty, or for
-    /// long: until the end of the script.
+    /// A member takes only `taken` inputs. The source then waits until all others are empty or, if
+    /// `is_long`, until the end of the script.
     Delay {
         source: Source,
         taken: usize,
@@ -118,7 +122,8 @@ pub(super) enum Action {
     /// The next message of a link is lost, and its sender is told.
     Lose(Source),
     Sync(u64),
-    /// The member restarts at once, or stays down for long: until [`Stage::Heal`].
+    /// The member crashes after its log has written `written` items. It restarts at once or, if
+    /// `is_long`, stays down until [`Stage::Heal`].
     Crash {
         member: u64,
         written: usize,
@@ -132,7 +137,7 @@ pub(super) enum Action {
     Advance,
 }
 
-/// The values that members have claimed in this run.
+/// The values on which all members must agree (leaders, entries), as first reported in this run.
 #[derive(Clone, Debug, Default)]
 struct ClaimedValues {
     values: Rc<BTreeMap<Subject, u64>>,
@@ -178,7 +183,7 @@ pub(super) struct World {
     members: [StateId; 3],
     /// The inputs on all links, sorted by link.
     links: Vec<(Source, Input)>,
-    /// The sources that wait, and whether for long; sorted.
+    /// The delayed sources, sorted, each with whether its delay is long.
     delayed: Vec<(Source, bool)>,
     cut_off: [bool; 3],
     /// The member that has taken inputs, and has not drained yet.
@@ -218,7 +223,8 @@ impl World {
         self.links.insert(self.links.partition_point(|(link, _)| *link <= source), (source, input));
     }
 
-    /// Removes the next inputs of a link. The sender of a snapshot hears what became of it.
+    /// Removes the next inputs of a link. The sender of a snapshot is told whether it was
+    /// delivered.
     fn pop(&mut self, source: Source, count: usize, delivered: bool) -> Vec<Input> {
         let first = self.links.partition_point(|(link, _)| *link < source);
         let inputs: Vec<_> = self.links.drain(first..first + count).map(|it| it.1).collect();
@@ -248,6 +254,7 @@ impl Cluster {
         self.memos[slot(member)].summary(world.members[slot(member)])
     }
 
+    /// The number of inputs that a source has.
     fn waiting(&self, world: &World, source: Source) -> usize {
         match source.kind {
             Kind::Log => self.member(world, source.member).log_items,
@@ -269,8 +276,8 @@ impl Cluster {
         prompt.or_else(|| world.delayed.iter().find(|(_, is_long)| !is_long).map(|it| it.0))
     }
 
-    /// All that a member can take next: the inputs of any source, or its timer.
-    fn takes(&self, world: &World, member: u64, drains: bool) -> Vec<Action> {
+    /// The actions by which a member takes the inputs of any source, or its timer fires.
+    fn take_actions(&self, world: &World, member: u64, drains: bool) -> Vec<Action> {
         let all = self.ready(world, member).chain([Source { member, kind: Kind::Timer }]);
         all.map(|source| Action::Take { source, drains }).collect()
     }
@@ -338,7 +345,7 @@ impl Cluster {
     /// The deviations of a member whose turn it is.
     fn member_deviations(&self, world: &World, member: u64) -> Vec<Action> {
         let summary = self.member(world, member);
-        let mut actions = self.takes(world, member, true);
+        let mut actions = self.take_actions(world, member, true);
         actions
             .extend(self.ready(world, member).map(|source| Action::Take { source, drains: false }));
         actions.extend((summary.applied > summary.stored).then_some(Action::Sync(member)));
@@ -407,7 +414,8 @@ impl Cluster {
         self.step(world, id, Step::Start { id, founders: world.setup().founders() })
     }
 
-    /// Ends a process. Its messages still arrive, but a snapshot needs its sender to the end.
+    /// Ends a process. Its messages still arrive, except for snapshots, which need a running
+    /// sender.
     fn crash(&mut self, world: &mut World, member: u64, written: usize) -> Result<(), Violation> {
         world.faults = world.faults + 1;
         world.has_crashed = true;
@@ -425,7 +433,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The followers of a member that stays down find its port closed, and suspect it.
+    /// Tells the followers of a member that stays down that it refuses connections.
     fn refuse_followers(&self, world: &mut World, by: u64) {
         for member in MEMBERS {
             if self.member(world, member).role.leader == Some(id_of(by)) {
@@ -475,20 +483,20 @@ impl Model for Cluster {
             return CHANGES.into_iter().flat_map(setups).map(Action::Begin).collect();
         }
         match (world.undrained, self.next_source(world)) {
-            (Some(member), _) => self.takes(world, member, true),
+            (Some(member), _) => self.take_actions(world, member, true),
             (None, Some(source)) => vec![Action::Take { source, drains: true }],
             (None, None) => self.script_actions(world),
         }
     }
 
-    /// A member deviates only at its turn, or while all are idle. That loses no order: steps of
-    /// different members commute, and a delay gives the turn to another source.
+    /// A member deviates only when its source is next, or while all are idle. That skips no order:
+    /// steps of different members commute, and a delay lets another source go next.
     fn deviations(&self, world: &World) -> Vec<Action> {
         let Some(setup) = world.setup.filter(|_| world.stage < SCRIPT.len()) else {
             return Vec::new();
         };
         if let Some(member) = world.undrained {
-            return self.takes(world, member, false);
+            return self.take_actions(world, member, false);
         }
         let next = self.next_source(world);
         let mut actions = Vec::new();

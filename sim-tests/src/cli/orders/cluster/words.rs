@@ -1,4 +1,4 @@
-//! The actions of a cluster in plain words, for the trace of a failure.
+//! Describes the actions of the three-member model as text, for the trace of a failed run.
 
 use quorate_core::member::{ReplicaInput, ToReplica};
 use quorate_proto::raftpb::ConfChangeType;

@@ -1,17 +1,19 @@
-//! The losses that a member cannot prevent, because nothing has shown it that it forgot something.
+//! Excuses for a run in which a member lost its disk. An excuse is a documented reason why a broken
+//! invariant is no violation: the member could not know that it had lost anything.
 //!
-//! A run has an excuse only if that member, while it could not know, has cast a vote that its
-//! lost disk would have forbidden.
+//! A run has an excuse only if the member, while it could not know of the loss, has cast a vote
+//! that the lost disk would have forbidden.
 
 use quorate_core::storage::{HardState, LogContents};
 use quorate_proto::raftpb::{Message, MessageType};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::cli::orders) enum Excuse {
-    /// It looks like a founder that starts late, beside a member that is as new.
+    /// The emptied member looks like an initial member that starts late, and has heard only from a
+    /// member that has no data either.
     EmptyMajority,
-    /// It looks like a member that was down since the copy was made. Only a leader counts what its
-    /// followers have, so other members cannot tell it.
+    /// The member with an old copy of its disk looks as if it had been down since the copy was
+    /// made. Only a leader tracks what its followers have, so other members cannot reveal the loss.
     UnnoticedCopy,
 }
 
@@ -33,11 +35,11 @@ pub(super) fn end_of(log: &LogContents) -> (u64, u64) {
     (term.get(), index.get())
 }
 
-/// The promises on a lost disk, and whether their member can know of the loss.
+/// The term, vote and end of the log on a lost disk, and whether its member can know of the loss.
 pub(super) struct LostPromises {
     hard_state: HardState,
     log_end: (u64, u64),
-    /// The last index of the old copy, unless the disk is empty.
+    /// The last index of the old copy that replaced the disk; `None` if the new disk is empty.
     copy_end: Option<u64>,
     can_know: bool,
     pub(super) excuse: Option<Excuse>,
@@ -51,14 +53,15 @@ impl LostPromises {
         Self { hard_state, log_end, copy_end, can_know: false, excuse: None }
     }
 
-    /// The member gets an answer or a message of one that has an entry of a leader.
+    /// Notes an answer or a message from a peer that has an entry of a leader.
     pub(super) fn note_peer_with_data(&mut self) {
         self.can_know |= self.copy_end.is_none();
     }
 
+    /// Notes a message. A heartbeat that commits beyond the end of the copy reveals the loss.
     pub(super) fn note_received(&mut self, message: &Message) {
-        let is_credited = self.copy_end.is_some_and(|end| message.commit > end);
-        self.can_know |= message.r#type() == MessageType::MsgHeartbeat && is_credited;
+        let commits_beyond_copy = self.copy_end.is_some_and(|end| message.commit > end);
+        self.can_know |= message.r#type() == MessageType::MsgHeartbeat && commits_beyond_copy;
     }
 
     /// `candidate_end` is the end of the log of the member that would get the vote.

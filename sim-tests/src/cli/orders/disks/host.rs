@@ -1,4 +1,6 @@
-//! One machine with a whole member: `Lifecycle`, and once it has opened, `Replica` and `State`.
+//! One machine with a complete member. `Lifecycle` runs first and decides how the member starts.
+//! Once it has opened the member, a `Shell` runs `Replica` (Raft) and `State` (the key-value state
+//! machine) on a disk in memory.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +23,8 @@ use crate::cli::orders::ids::{CLUSTER, MEMBERS, id_of};
 use crate::cli::orders::search::Violation;
 
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest tick with which followers suspect a silent leader. Shorter ones add idle steps.
+/// The longest tick with which followers still suspect a silent leader. Shorter ones add idle
+/// steps.
 pub(super) const TICK: Duration = Duration::from_millis(250);
 
 /// All that a data directory holds.
@@ -36,6 +39,7 @@ pub(super) struct Directory {
 /// The part of a step's result that others see.
 #[derive(Default)]
 pub(super) struct Effects {
+    /// The peers that the member has asked about their cluster.
     pub(super) asked: Vec<u64>,
     pub(super) packets: Vec<Packet>,
     pub(super) elected_in: Vec<Term>,
@@ -44,12 +48,13 @@ pub(super) struct Effects {
 #[derive(Default)]
 pub(super) struct Host {
     number: u64,
+    /// How often a process has started on this machine.
     boots: u64,
-    /// As of the end of the last step.
+    /// The data directory at the end of the last step.
     pub(super) directory: Directory,
     lifecycle: Option<Lifecycle>,
     shell: Option<Shell>,
-    /// The peers whose connections have greeted.
+    /// The peers that have sent their greeting (IDs, URLs and history) to this process.
     pub(super) greeted_by: BTreeSet<u64>,
 }
 
@@ -67,7 +72,7 @@ fn founders() -> Vec<Peer> {
 }
 
 impl Host {
-    /// Starts a process, always with the flags of a founder.
+    /// Starts a process, always with the flags of an initial member of a new cluster.
     pub(super) fn start(&mut self, now: Time, number: u64) -> Result<(), Violation> {
         self.number = number;
         self.boots = self.boots + 1;
@@ -158,7 +163,8 @@ impl Host {
         self.lifecycle.as_ref()?.identity()
     }
 
-    /// The input of a peer to which this member connects, if it is open.
+    /// The greeting that a peer gets when this member connects to it; `None` until the member is
+    /// open.
     pub(super) fn greeting(&self) -> Option<Input> {
         let history = self.shell.as_ref().and(self.lifecycle.as_ref())?.history();
         let from = id_of(self.number);
@@ -167,7 +173,8 @@ impl Host {
         Some(Input::Greeted { greeting, identity: self.identity() })
     }
 
-    /// The outcome of a question of `asker` to the member `asked`, which is on that host if any.
+    /// The outcome of a question from `asker` to the member `asked`. `host` is that member's
+    /// machine, or `None` if it cannot be reached.
     pub(super) fn ask(host: Option<&Self>, asked: u64, asker: u64) -> Input {
         let outcome = host.and_then(|it| it.answer(asker)).ok_or_else(|| "no connection".into());
         Input::Answered { url: url(asked), outcome, identity: host.and_then(Self::identity) }
@@ -203,7 +210,7 @@ impl Host {
         self.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.speaks_to(id_of(peer)))
     }
 
-    /// Executes the outputs of all machines.
+    /// Executes the outputs of all state machines, until none is left.
     pub(super) fn drain(&mut self, now: Time) -> Result<Effects, Violation> {
         let mut effects = Effects::default();
         let mut is_settled = false;

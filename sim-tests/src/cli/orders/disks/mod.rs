@@ -1,4 +1,5 @@
-//! Three whole members found a cluster, and one of them loses its disk at any step.
+//! A search in which three complete members found a cluster, and one of them loses its disk before
+//! any one step.
 //!
 //! ```text
 //!   start, elect, write, hand over, write      with one link broken, or none
@@ -6,9 +7,11 @@
 //!             '-- it restarts; another member may be cut off; write; heal; converge
 //! ```
 //!
-//! No loss is ruled out beforehand. A run that breaks an invariant passes only with an [`Excuse`].
+//! No loss is ruled out beforehand. A run that breaks an invariant passes only with an [`Excuse`],
+//! a documented reason why the member could not have prevented that.
 //!
-//! Members share a clock here, so runs seldom meet in one state. Each is run from its beginning.
+//! Members share a clock here, so two runs seldom reach the same state. States are therefore not
+//! cached, and each run starts from the beginning.
 
 mod excuse;
 mod host;
@@ -26,12 +29,14 @@ use excuse::Excuse;
 use host::{ELECTION_TIMEOUT, TICK};
 use world::World;
 
-/// Election timeouts after which a leader without a quorum has stepped down, and others have stood.
+/// The number of election timeouts after which a leader without a quorum has stepped down, and
+/// others have stood for election.
 const ELECTION_TIMEOUTS: u32 = 2;
 /// Election timeouts without faults after which the members must have converged.
 const CONVERGENCE_TIMEOUTS: u32 = 20;
 
-/// The link that is broken until the network heals. Member 1 stands first.
+/// The choices for the link that is broken until the network heals. Member 1 stands for election
+/// first.
 const BROKEN_LINKS: [Option<[u64; 2]>; 3] = [None, Some([1, 3]), Some([2, 3])];
 
 /// The size and the outcomes of the search.
@@ -51,17 +56,18 @@ struct Loss {
     member: u64,
     /// The number of the earlier state that the disk gets. State 0 is empty.
     copy: usize,
-    /// Whether the member stays down until the others have given it up.
+    /// Whether the member stays down long enough for the others to hold an election.
     is_long: bool,
     partition: Partition,
 }
 
-/// Another member is cut off after a loss, and the broken link is mended.
+/// Whether and when another member is cut off after a loss. That also mends the broken link.
 #[derive(Clone, Copy)]
 enum Partition {
     None,
     BeforeRestart(u64),
-    /// A tick later, when questions are answered and a leader has sent its heartbeat.
+    /// One tick after the restart, when the member's questions are answered and a leader has sent a
+    /// heartbeat.
     AfterRestart(u64),
 }
 
@@ -114,7 +120,7 @@ fn try_run(
         }
         (Err(violation), _) => {
             let mut world = World::traced();
-            // Its violation is known.
+            // The violation is known already; this run only records the trace.
             let _ = catch_panic(|| run(&mut world, broken, loss));
             return Err(Failure { violation, trace: world.into_trace() });
         }

@@ -1,4 +1,5 @@
-//! Three hosts, their network and their clock, and the invariants of the cluster.
+//! The simulated world of the search for disk losses: three hosts, their network and their clock.
+//! It also checks the invariants of the cluster.
 //!
 //! Messages arrive in the order in which they were sent. When none is left, the next timer fires.
 
@@ -27,11 +28,11 @@ use crate::cli::orders::search::{Violation, require};
 const STEPS_MAX: usize = 10_000;
 
 enum Content {
-    /// A message, and the greeting of its connection.
+    /// A message, and the greeting (the sender's IDs, URLs and history) that opens its connection.
     Packet(Box<Packet>, Box<Input>),
-    /// The outcome of the receiver's question.
+    /// The outcome of a question that the receiver has asked about the sender's cluster.
     Answer(Box<Input>),
-    /// The outcome of the receiver's snapshot.
+    /// Whether a snapshot that the receiver has sent was delivered.
     SnapshotSent { delivered: bool },
 }
 
@@ -51,6 +52,7 @@ pub(super) struct World {
     broken: Vec<[u64; 2]>,
     /// The states of each directory after the empty one, up to the present one.
     copies: [Vec<Directory>; 3],
+    /// For each member that has lost its disk: what that disk had promised.
     forgotten: [Option<LostPromises>; 3],
     led_terms: BTreeSet<Term>,
     committed: BTreeMap<LogIndex, Entry>,
@@ -63,7 +65,7 @@ pub(super) struct World {
     trace: Option<Vec<String>>,
 }
 
-/// Two states of a directory count as one if they have the same promises.
+/// What a directory promises to other members. Two states with the same promises count as one.
 fn promises(directory: &Directory) -> impl PartialEq + use<> {
     let HardState { term, vote, .. } = directory.disk.log.hard_state;
     (term, vote, end_of(&directory.disk.log), directory.is_first_log)
@@ -88,6 +90,7 @@ impl World {
         }
     }
 
+    /// The documented reason, if there is one, why a broken invariant in this run is no violation.
     pub(super) fn excuse(&self) -> Option<Excuse> {
         self.forgotten.iter().flatten().find_map(|it| it.excuse)
     }
@@ -177,7 +180,7 @@ impl World {
         Ok(())
     }
 
-    /// The leader hands over, as before it stops.
+    /// The leader transfers its leadership, as it does before a shutdown.
     pub(super) fn hand_over(&mut self) -> Result<(), Violation> {
         let Some(leader) = self.leader().map(|it| number_of(it.member.get())) else {
             return Err(Violation {

@@ -1,4 +1,6 @@
-//! A real `Start`, and the real `HistoryCheck` that follows it, as member 1 of three.
+//! The member under test, number 1 of three. It runs the real `Start`, which asks the peers and
+//! decides how the member starts. It then runs the real `HistoryCheck`, which checks that the
+//! peers' data has the same origin (history) as its own.
 
 use std::sync::Arc;
 
@@ -20,13 +22,14 @@ use crate::cli::orders::search::{Violation, require};
 
 /// The ID of the cluster that the member's flags describe.
 pub(super) const OWN_CLUSTER: u64 = 1;
-/// First revision and first entry of a cluster that began empty, and of a restored one.
+/// The history ID (first revision, first entry) of a cluster that began empty, and of a restored
+/// one.
 pub(super) const FOUNDED: (u64, u64) = (1, 7);
 pub(super) const RESTORED: (u64, u64) = (5, 8);
 /// The time after which a question fails if its peer is busy.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the member starts with.
+/// What the member's disk holds at its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Disk {
     /// The flags list the members 1 to `listed`, and say `new` or `existing`.
@@ -42,7 +45,7 @@ pub(super) enum Disk {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Phase {
     Down,
-    /// It has not decided who it is.
+    /// It has not yet decided to which cluster it belongs.
     Starting,
     /// It has applied nothing.
     Opened,
@@ -54,7 +57,7 @@ pub(super) enum Phase {
     Served,
 }
 
-/// All that a peer tells of itself.
+/// Everything that a peer reveals in its greeting and in its answers.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(super) struct PeerView {
     pub(super) id: u64,
@@ -119,7 +122,7 @@ pub(super) enum Step {
 pub(super) enum Effect {
     Asked(u64),
     Founded,
-    /// The member believes that it has never served; if it is certain, it notes that on its disk.
+    /// The member believes that it has never served. If it is certain, it records that on its disk.
     NeverServed {
         is_certain: bool,
     },

@@ -1,8 +1,11 @@
-//! A member starts beside two peers: the runs that the search of `Start` and `HistoryCheck` visits.
+//! The model in which the search tests `Start` and `HistoryCheck`: a member starts with two peers,
+//! and must find out whether to found a cluster, and whether their data has the same origin
+//! (history) as its own.
 //!
-//! Each peer begins in any of its phases. Answers arrive in every order, and so do the greetings
-//! of the first round. A deviation is an answer that is late or missing, a later greeting, or a
-//! peer that reaches its next phase.
+//! Each peer begins in any of its phases. Answers to the member's questions arrive in every order,
+//! and so do the greetings (a peer's IDs and history, sent when it connects) of the first round.
+//! The search bounds the number of deviations: an answer that is late or missing, a later greeting,
+//! or a peer that reaches its next phase.
 
 mod asker;
 
@@ -12,7 +15,8 @@ use super::memo::{Memo, StateId};
 use super::search::{Model, Violation, require};
 use asker::{Asker, Disk, Effect, FOUNDED, OWN_CLUSTER, PeerView, Phase, RESTORED, Step};
 
-/// Rounds of questions after the last news, in which a member that has opened must find the truth.
+/// The number of rounds of questions after the last change, within which a member that has opened
+/// must reach the right conclusion.
 const CALM_ROUNDS: u8 = 2;
 /// The history of a cluster that was founded a second time.
 const FOUNDED_AGAIN: (u64, u64) = (FOUNDED.0, FOUNDED.1 + 1);
@@ -48,6 +52,7 @@ impl Case {
         cases
     }
 
+    /// Whether the member founded the cluster alone, and the peers were added later.
     const fn has_grown(self) -> bool {
         matches!(self.disk, Disk::Empty { listed: 1, .. })
     }
@@ -73,7 +78,7 @@ struct PeerState {
     has_greeted: bool,
     /// Whether any answer or greeting has shown that it has data.
     has_shown_data: bool,
-    /// Whether its answer in this round has shown that.
+    /// Whether its answer in this round has shown that it has data.
     answers_with_data: bool,
 }
 
@@ -95,7 +100,7 @@ impl World {
         self.case.expect("a run begins with its case")
     }
 
-    fn view(&self, peer: usize) -> PeerView {
+    fn peer_view(&self, peer: usize) -> PeerView {
         let case = self.case();
         let history = match (case.disk, case.differs[peer]) {
             (Disk::Restored, false) => RESTORED,
@@ -107,7 +112,7 @@ impl World {
     }
 
     fn greetings(&self) -> impl Iterator<Item = Action> {
-        let may_greet = |peer: &usize| self.view(*peer).phase >= Phase::Opened;
+        let may_greet = |peer: &usize| self.peer_view(*peer).phase >= Phase::Opened;
         (0..2).filter(may_greet).filter(|peer| !self.peers[*peer].has_greeted).map(Action::Greet)
     }
 
@@ -130,7 +135,8 @@ impl World {
             }
             Effect::NeverServed { is_certain } => {
                 self.knows_it_is_new = true;
-                // A member that founds a cluster with another ID or alone has not served in it.
+                // A member that founds a cluster with another ID, or founds one alone, has not
+                // served in that new cluster.
                 let is_apart =
                     self.has_founded && (case.cluster != OWN_CLUSTER || case.has_grown());
                 require(!is_certain || !case.has_served || is_apart, || {
@@ -165,7 +171,7 @@ pub(super) struct StartModel {
 }
 
 impl StartModel {
-    /// Notes an action in the world, and returns the member's part of it.
+    /// Applies an action to the model's state, and returns the step that the member takes for it.
     fn step(&self, world: &mut World, action: Action) -> Option<Step> {
         match action {
             Action::Begin(case, progress) => {
@@ -181,14 +187,14 @@ impl StartModel {
                 Some(Step::Timer)
             }
             Action::Greet(peer) => {
-                let view = world.view(peer);
+                let view = world.peer_view(peer);
                 world.peers[peer].has_greeted = true;
                 world.calm_rounds = 0;
                 world.peers[peer].has_shown_data |= view.phase >= Phase::Begun;
                 Some(Step::Greeted(view))
             }
             Action::Answer { peer, is_missing, is_late } => {
-                let mut view = world.view(peer);
+                let mut view = world.peer_view(peer);
                 if is_missing {
                     view.phase = Phase::Down;
                     world.calm_rounds = 0;
@@ -265,7 +271,7 @@ impl Model for StartModel {
     fn finish(&self, world: &World) -> Result<bool, Violation> {
         let case = world.case();
         let summary = self.memo.summary(world.member);
-        let phases = [0, 1].map(|peer| world.view(peer).phase);
+        let phases = [0, 1].map(|peer| world.peer_view(peer).phase);
         let is_other = [0, 1].map(|peer| case.differs[peer] && phases[peer] == Phase::Served);
         let must_stop = match case.disk {
             Disk::Empty { .. } => false,
@@ -294,13 +300,13 @@ impl Model for StartModel {
     }
 
     fn describe(&self, world: &World, action: Action) -> String {
-        let peer = |peer: usize| format!("peer {} ({:?})", peer + 2, world.view(peer).phase);
+        let peer = |peer: usize| format!("peer {} ({:?})", peer + 2, world.peer_view(peer).phase);
         match action {
             Action::Begin(case, _) => format!("the member starts: {case:?}"),
             Action::Timer => "the member begins a round of questions".into(),
             Action::Greet(at) => format!("{} greets", peer(at)),
             Action::Answer { peer: at, is_missing, is_late } => {
-                let is_silent = is_missing || world.view(at).phase == Phase::Down;
+                let is_silent = is_missing || world.peer_view(at).phase == Phase::Down;
                 let verb = if is_silent { "does not answer" } else { "answers" };
                 format!("{} {verb}{}", peer(at), if is_late { ", after seconds" } else { "" })
             }
