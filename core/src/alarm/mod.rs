@@ -35,6 +35,7 @@ pub(crate) const LEASE_COST: u64 = 64;
 /// The raised alarms.
 #[derive(Debug, Default)]
 pub(crate) struct Alarms {
+    /// Pairs of an `AlarmType` and a member ID.
     raised: BTreeSet<(i32, u64)>,
 }
 
@@ -42,18 +43,18 @@ impl Alarms {
     /// Reads the `alarm` table.
     pub(crate) fn load(snapshot: &dyn StateRead) -> Result<Self, StorageFault> {
         let mut alarms = Self::default();
-        let mut broken = None;
+        let mut decode_error = None;
         snapshot.scan(Table::Alarm, &[], &[], &mut |key, _| match AlarmMember::decode(key) {
             Ok(member) => {
                 alarms.raised.insert((member.alarm, member.member_id));
                 ControlFlow::Continue(())
             }
             Err(error) => {
-                broken = Some(error);
+                decode_error = Some(error);
                 ControlFlow::Break(())
             }
         })?;
-        match broken {
+        match decode_error {
             Some(error) => Err(StorageFault::new(alloc::format!("unreadable alarm row: {error}"))),
             None => Ok(alarms),
         }
@@ -77,7 +78,7 @@ impl Alarms {
     /// Executes a request. Returns the alarms it concerned and the rows it changed.
     pub(crate) fn apply(&mut self, request: &AlarmRequest) -> (Vec<AlarmMember>, Vec<Write>) {
         let pair = AlarmMember { member_id: request.member_id, alarm: request.alarm };
-        let place = (pair.alarm, pair.member_id);
+        let set_key = (pair.alarm, pair.member_id);
         match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => {
                 let wanted =
@@ -85,10 +86,10 @@ impl Alarms {
                 (self.list().iter().filter(|m| wanted(m.alarm)).copied().collect(), Vec::new())
             }
             Ok(AlarmAction::Activate) if pair.alarm != AlarmType::None as i32 => {
-                let fresh = self.raised.insert(place);
-                (alloc::vec![pair], if fresh { row(pair, true) } else { Vec::new() })
+                let is_new = self.raised.insert(set_key);
+                (alloc::vec![pair], if is_new { row(pair, true) } else { Vec::new() })
             }
-            Ok(AlarmAction::Deactivate) if self.raised.remove(&place) => {
+            Ok(AlarmAction::Deactivate) if self.raised.remove(&set_key) => {
                 (alloc::vec![pair], row(pair, false))
             }
             _ => (Vec::new(), Vec::new()),

@@ -176,8 +176,8 @@ impl AuthStore {
         if is_allowed { Ok(()) } else { Err(Refusal::PermissionDenied) }
     }
 
-    /// Whether the user was identified at this very auth revision: a signed token may come from a
-    /// member that has applied a newer one.
+    /// Whether the user was identified at exactly the current auth revision: a signed token may
+    /// come from a member that has applied a newer one.
     pub(crate) fn check_moment(&self, who: &AuthInfo) -> Result<(), Refusal> {
         let is_of_now = who.revision == 0 || who.revision == self.revision();
         let is_right = !self.is_enabled || is_of_now;

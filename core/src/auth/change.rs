@@ -84,8 +84,9 @@ impl AuthView {
         }
     }
 
-    /// Issues a token with that number. The password was compared before the entry was proposed;
-    /// whether it is still the user's, the proposer sees from the revision afterwards.
+    /// Issues a token with that number. The password was compared before the entry was proposed.
+    /// The proposer checks the auth revision afterwards, to see whether the password may have
+    /// changed meanwhile.
     fn authenticate(
         &mut self,
         request: &pb::InternalAuthenticateRequest,
@@ -158,7 +159,8 @@ type Outcome = Result<Vec<Write>, Refusal>;
 
 impl AuthStore {
     /// Refuses a change before it is proposed, if its row would be too large or some member would
-    /// apply it differently. Only root learns that: others are refused when the entry is applied.
+    /// apply it differently. Only root gets this refusal: other users are refused when the entry is
+    /// applied.
     pub(crate) fn check_proposal(
         &self,
         who: &AuthInfo,
@@ -378,7 +380,8 @@ impl AuthStore {
     }
 }
 
-/// Refuses rows that would stop the store. etcd and earlier releases propose names of any length.
+/// Refuses rows that are too large for the store. etcd and earlier releases propose names of any
+/// length.
 fn check_rows(writes: Vec<Write>) -> Outcome {
     let fits = |Write { key, value, .. }: &Write| {
         key.len() <= ROW_KEY_BYTES_MAX && value.as_ref().map_or(0, Bytes::len) <= VALUE_BYTES_MAX

@@ -12,16 +12,16 @@
 //! - After every entry, the auth store equals its stored rows. Every change of a user or a role
 //!   raises the auth revision by one.
 //! - An entry carries the revision its user was identified at: if the auth store has changed before
-//!   the entry is applied, all members refuse it alike.
+//!   the entry is applied, all members refuse the entry.
 //! - Root's permissions depend on the role of that name alone, never on what it was granted.
 //!
 //! Tokens are not in the store: each member issues them when it applies the entry that asks for
 //! one, so that all know it. A member forgets them when it restarts or installs a snapshot, because
 //! it cannot know which of them ended meanwhile.
 //!
-//! Deliberately absent: everything that needs randomness or is slow on purpose. The shell hashes
-//! and compares passwords, signs and verifies tokens, and reads certificates; it passes the result
-//! in as a [`Credential`].
+//! Deliberately absent: everything that needs randomness or is slow on purpose. The shell, which is
+//! the program around the core that does the I/O, hashes and compares passwords, signs and verifies
+//! tokens, and reads certificates; it passes the result in as a [`Credential`].
 //!
 //! See etcd v3.7.1 `server/auth/store.go`, `range_perm_cache.go`, `simple_token.go`
 

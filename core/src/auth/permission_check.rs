@@ -38,7 +38,8 @@ pub(crate) struct PermissionCheck<'a> {
     pub(crate) leases: &'a dyn LeaseKeys,
 }
 
-/// Whether the user may read a range from a view with this auth store.
+/// Whether the user may read a range from a view (a snapshot of the member) that has this auth
+/// store.
 pub fn check_range(
     auth_store: &AuthStore,
     who: &AuthInfo,
@@ -48,7 +49,7 @@ pub fn check_range(
     auth_store.check_moment(who)
 }
 
-/// Whether the user may watch these keys. An empty key stands for the first one.
+/// Whether the user may watch these keys. An empty key stands for the smallest key.
 pub fn check_watch(
     auth_store: &AuthStore,
     who: &AuthInfo,

@@ -16,17 +16,18 @@ use quorate_proto::authpb::Permission;
 use super::AuthStore;
 use crate::member::ApplyRules;
 
-/// Numbers of permissions, with the new one, at which etcd may shuffle.
+/// The sizes of a role's list of permissions, including the new one, at which etcd may shuffle it.
 const SHUFFLED: RangeInclusive<usize> = 13..=49;
 
-/// Grants a permission, or changes the kind of one with the same range. Returns its place if it is
-/// new.
+/// Grants a permission, or changes the kind of one with the same range. Returns the permission's
+/// position in `held` if it is new.
 pub(super) fn grant(
     held: &mut Vec<Permission>,
     wanted: Permission,
     rules: ApplyRules,
 ) -> Option<usize> {
-    // etcd looks only at the first one from the key: if that ends elsewhere, it grants another one.
+    // etcd compares only the first permission that starts at the same key. If that permission has
+    // another range end, etcd adds the new one, even if an equal range follows.
     let compared = if rules < ApplyRules::Etcd { usize::MAX } else { 1 };
     let mut from_key = held.iter_mut().filter(|one| one.key == wanted.key).take(compared);
     if let Some(known) = from_key.find(|one| one.range_end == wanted.range_end) {

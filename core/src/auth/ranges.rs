@@ -31,6 +31,7 @@ impl Span {
         self.end.as_ref().is_some_and(|end| *end <= self.start)
     }
 
+    /// Whether a span that starts at `key`, not before this one, touches or overlaps this one.
     fn reaches(&self, key: &Bytes) -> bool {
         self.end.as_ref().is_none_or(|end| key <= end)
     }

@@ -1,4 +1,5 @@
-//! Tokens that this member has issued in this run: their users, and until when they are valid.
+//! Tokens that this member has issued since it was started: their users, and until when they are
+//! valid.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -10,8 +11,8 @@ use crate::ids::LogIndex;
 use crate::limits::TOKENS_MAX;
 use crate::time::{Duration, Time};
 
-/// A token's lifetime is renewed only when an eighth of it is over, so that not every use goes
-/// through the core. It lives that much longer than configured.
+/// A token is renewed only after `ttl / SLACK` has passed, so that most uses need no input to the
+/// state machine. To make up for that, a token lives that much longer than configured.
 const SLACK: u32 = 8;
 
 /// Issued tokens. Cloning is O(1).
@@ -29,9 +30,9 @@ struct Entry {
     until: Time,
 }
 
-/// Returns the entry after which a token is known if it is valid. A token ends with the number of
-/// the entry before the one that issued it, or of that entry itself if the first release's rules
-/// were in force.
+/// Returns the log index that a member must have applied to be sure that it knows a valid token. A
+/// token's suffix is the index before that of the entry that issued it. Under the first release's
+/// apply rules it is that entry's own index. The suffix plus one covers both cases.
 pub(super) fn known_after(token: &str) -> Option<LogIndex> {
     let (_, number) = token.split_once('.')?;
     number.parse().ok().map(|number: u64| LogIndex(number.saturating_add(1)))
@@ -42,8 +43,8 @@ impl Tokens {
         Self { by_token: Arc::default(), ttl }
     }
 
-    /// Issues a token with that number. Beyond [`TOKENS_MAX`], it replaces the token that
-    /// expires first.
+    /// Issues the token `prefix.number`. Beyond [`TOKENS_MAX`], it replaces the token that expires
+    /// first.
     pub(super) fn issue(
         &mut self,
         user: &str,
@@ -55,9 +56,9 @@ impl Tokens {
         self.expire(now);
         let by_token = Arc::make_mut(&mut self.by_token);
         if by_token.len() >= TOKENS_MAX {
-            let first = by_token.iter().min_by_key(|(_, entry)| entry.until);
-            if let Some(first) = first.map(|(token, _)| token.clone()) {
-                by_token.remove(&first);
+            let first_to_expire = by_token.iter().min_by_key(|(_, entry)| entry.until);
+            if let Some(first_to_expire) = first_to_expire.map(|(token, _)| token.clone()) {
+                by_token.remove(&first_to_expire);
             }
         }
         let entry = Entry::new(user.into(), self.ttl, now);

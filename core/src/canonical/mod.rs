@@ -6,8 +6,9 @@
 //!
 //! Invariants:
 //! - the bytes depend on values only, never on addresses, capacities or hash order;
-//! - snapshots and views are encoded as the index they were taken at: their content is covered by
-//!   the digests of applied entries.
+//! - snapshots and views (immutable copies of the state) are encoded as the log index at which they
+//!   were taken. Their content is covered by the *digest*, a running hash over all applied writes,
+//!   which is encoded in other messages.
 //!
 //! Deliberately absent: decoding. This form is never stored.
 

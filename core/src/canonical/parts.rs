@@ -195,7 +195,7 @@ impl Canonical for View {
 
 impl Canonical for Request {
     fn encode(&self, out: &mut Vec<u8>) {
-        let (number, message): (u8, &dyn Wire) = match self {
+        let (number, message): (u8, &dyn EncodeMessage) = match self {
             Self::Put(m) => (0, m),
             Self::DeleteRange(m) => (1, m),
             Self::Txn(m) => (2, m),
@@ -215,14 +215,15 @@ impl Canonical for Request {
             Self::Auth(m) => (16, m),
         };
         out.push(number);
-        message.wire(out);
+        message.append_to(out);
     }
 }
 
 impl Canonical for Response {
     fn encode(&self, out: &mut Vec<u8>) {
-        let (number, message): (u8, &dyn Wire) = match self {
-            // The digest covers the parts that are read later, as it covers views.
+        let (number, message): (u8, &dyn EncodeMessage) = match self {
+            // The parts that are read later are left out. Like the content of a view, they follow
+            // from the applied writes, whose hash (the digest) is encoded elsewhere.
             Self::Deferred(answer) => return answer.known.encode(tag(17, out).0),
             Self::Put(m) => (0, m),
             Self::DeleteRange(m) => (1, m),
@@ -243,23 +244,23 @@ impl Canonical for Response {
             Self::Auth(m) => (16, m),
         };
         out.push(number);
-        message.wire(out);
+        message.append_to(out);
     }
 }
 
-/// [`encode_message`] behind a pointer.
-trait Wire {
-    fn wire(&self, out: &mut Vec<u8>);
+/// [`encode_message`] as a trait object, so that the arms of a `match` have one type.
+trait EncodeMessage {
+    fn append_to(&self, out: &mut Vec<u8>);
 }
 
-impl<M: prost::Message> Wire for M {
-    fn wire(&self, out: &mut Vec<u8>) {
+impl<M: prost::Message> EncodeMessage for M {
+    fn append_to(&self, out: &mut Vec<u8>) {
         encode_message(self, out);
     }
 }
 
-impl Wire for MemberAddition {
-    fn wire(&self, out: &mut Vec<u8>) {
+impl EncodeMessage for MemberAddition {
+    fn append_to(&self, out: &mut Vec<u8>) {
         self.id.encode(out);
         encode_message(&self.request, out);
     }

@@ -1,4 +1,7 @@
-//! Encodes the inputs and outputs of the replica, and the messages to it.
+//! Encodes the inputs and outputs of `Replica`, the consensus state machine, and the messages to
+//! it.
+//!
+//! The number in `tag` only tells the variants of one type apart. Its value has no other meaning.
 
 use alloc::vec::Vec;
 

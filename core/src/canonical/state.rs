@@ -1,4 +1,6 @@
-//! Encodes the inputs and outputs of the state, and the messages to it.
+//! Encodes the inputs and outputs of `State`, the key-value state machine, and the messages to it.
+//!
+//! The number in `tag` only tells the variants of one type apart. Its value has no other meaning.
 
 use alloc::vec::Vec;
 
@@ -76,7 +78,7 @@ impl Canonical for StateOutput {
             Self::Stream { stream, frame } => tag(2, out).put(stream).put_message(frame),
             Self::Publish(view) => tag(3, out).put(view),
             Self::ToReplica(message) => tag(4, out).put(message),
-            // The digests cover the rows.
+            // The rows are left out: `ToReplica::Applied` has a hash over all applied writes.
             Self::Backup { changes, leads } => {
                 tag(5, out).put(&changes.len()).put(&leads.is_some())
             }

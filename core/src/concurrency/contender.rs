@@ -129,7 +129,7 @@ impl<E> Contender<E> {
         self.proceed()
     }
 
-    /// Goes on, now that the key exists with the right value.
+    /// Takes the next step, now that the key exists with the right value.
     fn proceed(&mut self) -> Step<Outcome<E>> {
         match self.queue_position {
             Some(queue_position) if queue_position.is_first => {
@@ -168,8 +168,9 @@ impl<E> Contender<E> {
             return self.fail(Failure::WatchCanceled(frame.cancel_reason));
         }
         let has_ended = frame.events.iter().any(|event| event.r#type() == EventType::Delete);
-        // A deletion does not make this contender first: the one before it may only have given up.
-        // And if the revision to watch from is compacted, the key may have been deleted since.
+        // A deletion does not make this contender first: the deleted key may have belonged to
+        // another waiting contender, not to the owner. And if the revision to watch from is
+        // compacted, the key may have been deleted since.
         if has_ended || frame.canceled { self.read_queue() } else { Step::Listen }
     }
 
@@ -236,7 +237,7 @@ impl<E> Procedure<E> for Contender<E> {
         let step = match (self.state, answer) {
             (State::Over, _) => self.end(),
             (_, Answer::ClientGone) => self.fail(Failure::Abandoned),
-            // If the key was not deleted, it ends with its lease.
+            // If the key could not be deleted, it is removed when its lease ends.
             (State::Withdrawing, _) => self.end(),
             (_, Answer::Refused(why) | Answer::Unavailable(why)) => {
                 self.fail(Failure::Refused(why))

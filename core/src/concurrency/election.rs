@@ -1,4 +1,7 @@
 //! Elections: candidates for a name, the leader, and the value it proclaims.
+//!
+//! Each call is a *procedure*: a state machine that returns a `Step`, such as a request to make,
+//! and is given its `Answer`. "Leader" means the winner of such an election, not Raft's leader.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::PutRequest;

@@ -1,4 +1,5 @@
-//! Locks.
+//! etcd's `Lock` and `Unlock` calls. Each is a *procedure*: a state machine that returns a `Step`,
+//! such as a request to make, and is given its `Answer`.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;

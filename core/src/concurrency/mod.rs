@@ -1,8 +1,9 @@
 //! Locks and elections: procedures built only from ordinary client requests.
 //!
-//! A procedure is a state machine without clocks and sockets. It yields a [`Step`]; the driver
-//! executes it and hands in the [`Answer`]; the next step comes back. Contenders are queued by the
-//! revision that created their keys, and each watches only the one before it:
+//! A procedure is a state machine without clocks and sockets. It yields a [`Step`]; the *driver*,
+//! which is the server code that runs the procedure, executes it and hands in the [`Answer`]; the
+//! next step comes back. *Contenders*, the clients that want a lock or leadership, are queued by
+//! the revision that created their keys, and each watches only the one before it:
 //!
 //! ```text
 //!   name/a  created 5   holds           a lease ends or a key is deleted
@@ -18,8 +19,9 @@
 //! ```
 //!
 //! Invariants
-//! - The first in the queue holds: no key has a smaller create revision, and its own still exists,
-//!   at one revision. A contender whose lease ended while it waited gets an error, never the lock.
+//! - A contender gets the lock only if a single read shows that its key exists and that no other
+//!   key has a smaller create revision. A contender whose lease ended while it waited gets an
+//!   error, never the lock.
 //! - No request is sent twice. A contender that gives up deletes its key, guarded by the create
 //!   revision: a later contender's key is left alone.
 //! - A wrong answer ends a procedure with [`Failure::Misanswered`]; nothing handed in panics.
@@ -81,7 +83,7 @@ pub enum Step<T> {
     Request(Request),
     /// Make this linearizable read, and hand in its response.
     Read(pb::RangeRequest),
-    /// Open this watch, close any earlier one, and hand in the first frame.
+    /// Open this watch, close any earlier one, and hand in the first frame (a `WatchResponse`).
     Watch(pb::WatchCreateRequest),
     /// Hand in the next frame of that watch.
     Listen,

@@ -1,5 +1,8 @@
 //! Observes the leader of an election.
 //!
+//! The leader is the candidate whose key under the election's prefix is the oldest. A *report* is
+//! one `LeaderResponse` to the client, and a *frame* is one `WatchResponse`.
+//!
 //! ```text
 //!   Finding --none----> Awaiting the first put of any candidate
 //!      ^  \--a leader-----.            |
@@ -31,7 +34,7 @@ pub struct Observe {
     prefix: Bytes,
     state: State,
     /// Reports to yield, in order: at most those of one frame.
-    news: VecDeque<LeaderResponse>,
+    pending_reports: VecDeque<LeaderResponse>,
     /// Key and revision of the last report.
     told: (Bytes, i64),
 }
@@ -54,7 +57,7 @@ impl Observe {
         let mut this = Self {
             prefix: requests::prefix_of(&request.name),
             state: State::Finding,
-            news: VecDeque::new(),
+            pending_reports: VecDeque::new(),
             told: (Bytes::new(), 0),
         };
         let step = this.find();
@@ -78,8 +81,8 @@ impl Observe {
             return Step::Watch(requests::watch_puts(&self.prefix, header.revision + 1));
         };
         self.state = State::Found(leader.key.clone(), header.revision);
-        self.note(header, leader);
-        self.go_on()
+        self.queue_report(header, leader);
+        self.next_step()
     }
 
     fn handle_first(&mut self, frame: pb::WatchResponse) -> Step<LeaderResponse> {
@@ -89,8 +92,8 @@ impl Observe {
         };
         let revision = leader.mod_revision;
         self.state = State::Found(leader.key.clone(), revision);
-        self.note(ResponseHeader { revision, ..header }, leader);
-        self.go_on()
+        self.queue_report(ResponseHeader { revision, ..header }, leader);
+        self.next_step()
     }
 
     fn handle_frame(&mut self, frame: pb::WatchResponse) -> Step<LeaderResponse> {
@@ -101,25 +104,25 @@ impl Observe {
                 break;
             }
             if let Some(leader) = event.kv {
-                self.note(header, leader);
+                self.queue_report(header, leader);
             }
         }
-        self.go_on()
+        self.next_step()
     }
 
-    fn note(&mut self, header: ResponseHeader, leader: KeyValue) {
+    fn queue_report(&mut self, header: ResponseHeader, leader: KeyValue) {
         let told = (leader.key.clone(), leader.mod_revision);
         if told != self.told {
             self.told = told;
-            let news = LeaderResponse { header: Some(header), kv: Some(leader) };
-            self.news.push_back(news);
+            let report = LeaderResponse { header: Some(header), kv: Some(leader) };
+            self.pending_reports.push_back(report);
         }
     }
 
     /// Yields the next report; without one, continues watching or reading.
-    fn go_on(&mut self) -> Step<LeaderResponse> {
-        if let Some(news) = self.news.pop_front() {
-            return Step::Yield(news);
+    fn next_step(&mut self) -> Step<LeaderResponse> {
+        if let Some(report) = self.pending_reports.pop_front() {
+            return Step::Yield(report);
         }
         match &self.state {
             State::Found(key, revision) => {
@@ -138,7 +141,7 @@ impl<E> Procedure<E> for Observe {
 
     fn handle(&mut self, answer: Answer<E>) -> Step<LeaderResponse> {
         match (&self.state, answer) {
-            (_, Answer::Taken) => self.go_on(),
+            (_, Answer::Taken) => self.next_step(),
             (State::Finding, Answer::Read(found)) => self.handle_found(found),
             (_, Answer::Frame(frame)) if frame.canceled => self.rest(),
             (State::Awaiting, Answer::Frame(frame)) => self.handle_first(frame),

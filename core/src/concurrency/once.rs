@@ -1,4 +1,4 @@
-//! Procedures of one step.
+//! Calls of the lock and election services that need only one request or read, such as `Unlock`.
 
 use core::fmt;
 
@@ -9,7 +9,7 @@ pub struct Once<T, E> {
     parse: fn(Answer<E>) -> Result<T, Failure<E>>,
 }
 
-/// A procedure and its step.
+/// A procedure, and the step that the caller must execute for it.
 pub(super) type StartedProcedure<T, E> = (Once<T, E>, Step<Result<T, Failure<E>>>);
 
 impl<T, E> Once<T, E> {

@@ -1,4 +1,7 @@
-//! The client requests that the procedures are made of.
+//! The client requests that locks and elections are made of.
+//!
+//! Each *contender* for a lock or an election has a key `NAME/LEASE`. The contender whose key was
+//! created first holds the lock, or leads.
 
 use alloc::format;
 use alloc::vec;
@@ -27,7 +30,8 @@ pub(super) fn key_of(prefix: &Bytes, lease: i64) -> Bytes {
     [prefix, digits.as_bytes()].concat().into()
 }
 
-/// Returns the end of a prefix's range: the name with the character after the slash.
+/// Returns the end of a prefix's range: the name followed by `0`, which is the character after `/`
+/// in ASCII.
 fn end_of(prefix: &Bytes) -> Bytes {
     let name = prefix.strip_suffix(b"/").unwrap_or(prefix);
     [name, b"0".as_slice()].concat().into()

@@ -1,4 +1,7 @@
 //! The calls of a member's clients, who need no authentication.
+//!
+//! A *view* is an immutable snapshot of the member, for reads. A `Token` identifies a call, so that
+//! its answer can be found.
 
 use quorate_proto::etcdserverpb as pb;
 
@@ -12,7 +15,8 @@ impl<R, S: Machine<Input = StateInput>> Shell<R, S> {
     ///
     /// # Panics
     ///
-    /// A member has a view only when it has settled, and may have none when it has stopped.
+    /// A member has a view only after `settle` has executed its outputs, and may have none when it
+    /// has stopped.
     pub fn view(&self) -> &View {
         self.outbox.view.as_ref().expect("a view follows the start, and all applied entries")
     }

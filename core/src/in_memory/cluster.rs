@@ -1,4 +1,5 @@
-//! Several shells, the network between them, and their clock.
+//! Several in-memory members, the network between them, and their clock. Each member runs in a
+//! `Shell`, which executes the outputs of its state machines.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -19,14 +20,15 @@ use crate::{Machine, Request, Response};
 /// Opens a member, as [`Shell::open`] does.
 pub type Open<R, S> = fn(&Config, Disk, Time) -> Result<Shell<R, S>, StorageFault>;
 
-/// Turns at one instant, after which the members count as stuck.
+/// The most passes over all members at one instant of the clock. After that many, the members count
+/// as stuck.
 const TURNS_MAX: u32 = 10_000;
 
 type Route = Box<dyn FnMut(&Packet) -> Option<Duration>>;
 
-/// Members on a virtual clock, which jumps from one event to the next. Equal calls have equal
-/// results. A method panics if it is given the ID of a member that was never started, or if the
-/// members never become idle.
+/// Members on a virtual clock, which jumps from one event to the next. The same calls always give
+/// the same results. A method panics if it is given the ID of a member that was never started, or
+/// if the members never become idle.
 pub struct Cluster<R = Replica, S = State> {
     now: Time,
     open: Open<R, S>,
@@ -227,7 +229,8 @@ where
         Ok(found.map(|record| record.value))
     }
 
-    /// A mistyped ID must not turn a test's fault into nothing.
+    /// Panics for an unknown ID, so that a fault that a test injects with a mistyped ID is not
+    /// silently ignored.
     fn assert_known(&self, id: MemberId) {
         assert!(self.configs.contains_key(&id), "member {id} was never started");
     }

@@ -13,7 +13,7 @@ use crate::storage::{LogContents, Rows, SnapshotMetadata, StateRead, Table};
 pub struct Disk {
     /// The log.
     pub log: LogContents,
-    /// The store. A clone is a snapshot, because a write copies rows that are shared.
+    /// The store. A clone is a snapshot, because shared rows are copied before a write.
     pub store: Arc<Rows>,
 }
 
@@ -32,7 +32,7 @@ impl Disk {
         log.hard_state = batch.hard_state.unwrap_or(log.hard_state);
     }
 
-    /// Drops the entries up to this position.
+    /// Compacts the log: drops the entries up to and including the index of `metadata`.
     pub fn cut(&mut self, metadata: SnapshotMetadata) {
         self.log.entries.retain(|entry| entry.index > metadata.index);
         self.log.metadata = metadata;

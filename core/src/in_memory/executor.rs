@@ -1,4 +1,7 @@
-//! Executes the outputs of a state, for every shell whose store is written at once.
+//! Executes the outputs of `State`, the key-value state machine, against a synchronous store.
+//!
+//! A *shell* is a program around the core that does its I/O. The *replica* is the member's other
+//! state machine, which runs consensus.
 
 use alloc::sync::Arc;
 
@@ -25,15 +28,16 @@ impl InstantStore for Arc<Rows> {
 
 /// The parts of a shell that a state's outputs act on.
 pub struct Executor<'a, S> {
-    /// The sender of its messages.
+    /// This member's ID, which is the sender of its packets.
     pub id: MemberId,
-    /// The time of the store's reports.
+    /// The time that is passed with every input to `state`.
     pub now: Time,
-    /// It gets those reports.
+    /// The state machine, which is told when its writes and reads are complete.
     pub state: &'a mut S,
-    /// The shell must keep batches from it that are older than an installed snapshot.
+    /// The store. The shell must drop batches that are older than an installed snapshot, so that
+    /// they never reach it.
     pub store: &'a mut dyn InstantStore,
-    /// It gets all that leaves the member.
+    /// Collects everything that leaves the member.
     pub outbox: &'a mut Outbox,
 }
 

@@ -1,5 +1,6 @@
 //! A complete cluster in one thread: logs and stores are in memory, the network is a queue, and
-//! the clock is virtual. It serves tests, and shows how to write a shell.
+//! the clock is virtual. It serves tests, and shows how to write a *shell*: the program around the
+//! core that does the I/O.
 //!
 //! ```
 //! use quorate_core::{ids::MemberId, in_memory::Cluster};

@@ -1,4 +1,5 @@
-//! The results of a shell, which a server would send to peers, clients and its log file.
+//! The outputs of an in-memory member, which a server would send to peers, clients and its log
+//! file.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -32,13 +33,14 @@ pub struct Packet {
 pub struct Outbox {
     /// Messages to other members.
     pub packets: Vec<Packet>,
-    /// The newest view, which serves serializable reads and the member's status.
+    /// The newest view: an immutable snapshot of the member, which serves serializable reads and
+    /// the member's status.
     pub view: Option<View>,
     /// The answers to requests.
     pub responses: BTreeMap<Token, Result<Response, Refusal>>,
-    /// The answers to linearizable reads.
+    /// For each linearizable read, a view that is recent enough to serve it.
     pub reads: BTreeMap<Token, Result<View, Refusal>>,
-    /// The frames of each watch stream.
+    /// The responses of each watch stream.
     pub frames: BTreeMap<StreamId, VecDeque<pb::WatchResponse>>,
     /// Events for the log file.
     pub notes: Vec<Note>,

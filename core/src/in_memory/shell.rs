@@ -1,4 +1,8 @@
 //! The minimal shell: it feeds a member's two state machines, and executes all their outputs.
+//!
+//! A *shell* is the program around the core that does the I/O. The *replica* is the state machine
+//! for consensus, and the *state* applies committed entries. A *view* is an immutable snapshot that
+//! the state publishes for reads.
 
 use alloc::collections::BTreeMap;
 
@@ -29,7 +33,8 @@ pub struct Shell<R = Replica, S = State> {
     id: MemberId,
     /// Received snapshots, until the replica installs one.
     received: BTreeMap<LogIndex, Snapshot>,
-    /// Number of snapshots installed in this run.
+    /// Number of snapshots installed since the member was opened. Each batch for the store carries
+    /// the epoch in which it was made.
     epoch: u64,
     /// Number of tokens and streams that clients have used.
     pub(super) calls: u64,
@@ -37,7 +42,8 @@ pub struct Shell<R = Replica, S = State> {
 
 impl Shell {
     /// Opens a member. The state comes first, because it knows how far the store has got.
-    /// The disk must be this member's own, and [`Config::boot`] must have risen by its rule.
+    /// The disk must be this member's own, and [`Config::boot`] must have been increased as its
+    /// documentation requires.
     pub fn open(config: &Config, disk: Disk, now: Time) -> Result<Self, StorageFault> {
         let state = State::open(config, disk.store.clone(), now)?;
         let replica = Replica::open(config, state.snapshot_metadata(), disk.log.clone(), now)?;
@@ -102,7 +108,8 @@ where
     pub fn execute_replica(&mut self, output: ReplicaOutput) {
         match output {
             ReplicaOutput::ToState(message) => {
-                // The state need not copy the key index for a view that is about to be replaced.
+                // The old view is dropped before entries are applied, so that the state need not
+                // copy the parts of the key index that it shares with that view.
                 self.outbox.view.take_if(|_| message.has_entries());
                 self.state.handle(self.now, StateInput::FromReplica(message));
             }

@@ -1,6 +1,6 @@
 //! The rules by which committed entries are applied.
 //!
-//! A release may apply some entries otherwise than an earlier one. All members of a cluster must
+//! A release may apply some entries differently from an earlier one. All members of a cluster must
 //! apply an entry alike, also while they are upgraded one by one, so a cluster changes its rules at
 //! one entry:
 //!
@@ -9,12 +9,13 @@
 //!                                      each member, when it applies that: row `quorate.layout`
 //! ```
 //!
-//! Releases before [`ApplyRules::Etcd`] ignore the number in that entry. They cannot go on
-//! unnoticed after it: they refuse a store or a snapshot with the newer row, their digests differ,
-//! and a leader sends them no more entries (`state/outdated_members.rs`).
+//! Releases before [`ApplyRules::Etcd`] ignore the number in that entry. A member of such a release
+//! cannot continue unnoticed after that entry: it refuses a store or a snapshot with the newer row,
+//! its digest (a hash over all its writes) differs, and a leader sends it no more entries
+//! (`state/outdated_members.rs`).
 //!
-//! etcd knows no rules after [`ApplyRules::Etcd`]. When one of its members joins, the leader takes
-//! the cluster back to those with the same kind of entry, until the last one has left.
+//! etcd knows no rules after [`ApplyRules::Etcd`]. When an etcd member joins, the leader takes the
+//! cluster back to those rules, with the same kind of entry, until the last etcd member has left.
 
 /// The rules, in the order of their releases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,4 +1,8 @@
 //! A member's configuration, fixed while it is open.
+//!
+//! The *replica* runs consensus, and the *state* applies committed entries. The *shell* drives both
+//! and does their I/O. To *cut* the log is to drop its oldest entries. A *note* is an event for the
+//! operator's log file.
 
 use alloc::format;
 use alloc::string::String;
@@ -46,7 +50,7 @@ pub struct Config {
     pub note_interval: Duration,
     /// Applied entries between two points at which the log may be cut.
     pub snapshot_count: u64,
-    /// Entries kept behind such a point for slow followers.
+    /// Entries before such a point that are kept for slow followers.
     pub snapshot_catchup_entries: u64,
     /// Bytes of entries kept in memory before the log is cut early.
     pub log_bytes_max: u64,
@@ -68,7 +72,8 @@ pub struct Config {
     pub is_reconfig_strict: bool,
     /// Time a token lives after its last use.
     pub token_ttl: Duration,
-    /// Time between two checkpoints of a lease; leases that live no longer have none.
+    /// Time between two checkpoints of a lease; leases whose TTL is not longer than this get no
+    /// checkpoints.
     pub lease_checkpoint_interval: Duration,
     /// Whether this member may have served before: if its log is blank, it lost what it
     /// acknowledged.
@@ -82,7 +87,7 @@ pub struct Config {
     /// entry on. The log itself does not say so, and may have to fill an empty store again.
     pub log_is_from_etcd: bool,
     /// Whether new members must begin with a snapshot, because the log does not say by which rules
-    /// its first entries were applied. Always so beside etcd members.
+    /// its first entries were applied. This is always the case in a cluster with etcd members.
     pub newcomers_need_snapshot: bool,
     /// The newest rules for applying entries that this member knows; older ones only in tests of
     /// upgrades.
@@ -121,8 +126,8 @@ pub struct Config {
     pub expires_proposals: bool,
     /// Whether the state notes [deleted keys](super::Note::KeysDeleted), for an audit log.
     pub notes_deletions: bool,
-    /// Whether the shell [reads history](super::StateOutput::ReadHistory) for late watchers.
-    /// Otherwise the state does that between its other work, in small steps.
+    /// Whether the shell [reads history](super::StateOutput::ReadHistory) for watchers that are
+    /// behind. Otherwise the state does that between its other work, in small steps.
     pub reads_history_apart: bool,
     /// Bytes of entries that may be applied beyond the store's last sync. Further entries wait. A
     /// value below `log_bytes_max` counts as that size.
@@ -225,7 +230,7 @@ impl Config {
         usize::try_from(ticks).unwrap_or(usize::MAX).max(2)
     }
 
-    /// The time a proposal or a read barrier may take: 5 s and two election timeouts.
+    /// The time a proposal or a ReadIndex request may take: 5 s and two election timeouts.
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election_timeout
     }

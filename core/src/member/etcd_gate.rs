@@ -11,9 +11,10 @@ pub struct EtcdGate {
 }
 
 impl EtcdGate {
-    /// Notes a message of an etcd member. A leader that this member does not know has joined later,
-    /// and got its log and its votes from members that had changed their rules. Only that leader
-    /// can send the change here, so it opens the gate.
+    /// Notes a message from an etcd member, and opens the gate if the sender is a leader that this
+    /// member does not know. Such a leader joined after this member's last applied entry, and got
+    /// its log and its votes from members that already apply entries as etcd does. Only that leader
+    /// can send this member the entry that changes the rules.
     pub fn note_message(&self, message: &Message, is_sender_known: bool) {
         let leads = matches!(message.r#type(), MessageType::MsgHeartbeat | MessageType::MsgApp);
         if leads && !is_sender_known {

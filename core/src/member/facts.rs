@@ -1,4 +1,9 @@
-//! The facts of a member besides its keys, and what it may serve with them.
+//! A member's status (leader, members, alarms, sizes), and the calls that this status allows.
+//!
+//! These *facts* and the keys together make up a *view*: an immutable snapshot of the member, which
+//! any thread may read. The *autopilot* manages the members of a cluster that was started with
+//! `--join`. Its *roster* lists the members that it may change, and a *spare* is a learner on that
+//! list.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -51,7 +56,8 @@ pub struct Facts {
     pub is_fenced: bool,
     /// Whether this member's disk is nearly full.
     pub is_disk_low: bool,
-    /// Whether the leader therefore sends it no entries: it knows nothing newer than `applied`.
+    /// Whether the leader has stopped sending entries because this member's disk is nearly full.
+    /// The member then knows nothing newer than `applied`.
     pub is_paused: bool,
     /// Whether this member is the whole cluster, so that its newest view is current.
     pub is_single_member: bool,
@@ -118,7 +124,7 @@ impl Facts {
         &self.limits
     }
 
-    /// Forgets how far consensus has come, so that the facts of two runs can be compared.
+    /// Resets the log positions and the role, so that the facts of two runs can be compared.
     #[cfg(feature = "internal")]
     pub fn forget_progress(&mut self) {
         (self.applied, self.applied_term) = Default::default();
@@ -128,7 +134,7 @@ impl Facts {
     /// Brings a description of this member's log up to date.
     pub(crate) fn update(&self, log: &mut LogState) {
         log.note_committed(LogPosition::new(self.applied_term, self.applied));
-        // The first views may come before the replica's first message.
+        // The first views may come before the consensus state machine has reported anything.
         if self.log_end.is_some() || self.role.leader.is_some() {
             log.end = self.log_end;
         }
@@ -160,13 +166,14 @@ impl Facts {
         (self.role.leader.is_some() || self.is_electing) && !self.is_paused
     }
 
-    /// Whether the cluster has left the first release's rules, with which etcd cannot take part.
+    /// Whether the cluster applies entries by etcd's rules or later ones. Under the first release's
+    /// rules, etcd members cannot take part.
     pub fn knows_etcd_rules(&self) -> bool {
         self.apply_rules >= ApplyRules::Etcd
     }
 
-    /// Whether a member's newest view, with these facts, can answer a read without a barrier: the
-    /// read is serializable, or this member is the whole cluster.
+    /// Whether a member's newest view, with these facts, can answer a read without a ReadIndex
+    /// round: the read is serializable, or this member is the whole cluster.
     pub fn suffices(&self, is_serializable: bool) -> bool {
         is_serializable || self.is_single_member
     }

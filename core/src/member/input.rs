@@ -1,4 +1,8 @@
 //! All inputs of a member: one enum for each state machine.
+//!
+//! The *replica* runs consensus, and the *state* applies committed entries. The *shell* drives both
+//! and does their I/O. A *view* is an immutable snapshot of the state, and its *facts* are the
+//! member's status. A *frame* is one response on a watch stream. A `Token` identifies a call.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -83,8 +87,9 @@ super::inputs! {
             /// Whether it must wait.
             is_held: bool,
         },
-        /// This member stands and votes only for a log that reaches this entry. It replaces the
-        /// last such input, and index 0 allows each log.
+        /// This member campaigns only if its log reaches this entry, and votes only for candidates
+        /// whose logs do. The input replaces the previous one of its kind, and index 0 lifts the
+        /// requirement.
         RequireEntry {
             /// The peer that has the entry, if one has shown it.
             holder: Option<MemberId>,
@@ -247,8 +252,8 @@ super::inputs! {
             /// The request.
             token: Token,
         },
-        /// An operator has changed the limits of a view. They are dropped if another change comes
-        /// first, and may get lost: repeat the change until the facts show it.
+        /// An operator has changed the limits that a view showed. The new limits are dropped if
+        /// another change comes first, and may get lost: repeat the change until the facts show it.
         Limits(Box<Limits>),
         /// The shell may fail the `Request` that follows at this time, before its own timeout. With
         /// [`Config::expires_proposals`](super::Config::expires_proposals), its write then takes
@@ -256,11 +261,11 @@ super::inputs! {
         Deadline {
             /// The request.
             token: Token,
-            /// The end of its client's patience.
+            /// The time at which the call may be failed.
             at: Time,
         },
-        /// The stream's client is sent to another member. Each of its watches is told how far it
-        /// has come, and a last frame then cancels the watch ID -1.
+        /// The stream's client is sent to another member. Each of its watches gets a progress
+        /// notification, and a last frame then cancels the watch ID -1.
         StreamSentAway {
             /// The stream.
             stream: StreamId,

@@ -9,8 +9,8 @@ pub enum MemberKind {
     /// It has all data, counts for the quorum, and may lead.
     #[default]
     Voter,
-    /// It gets all data and has no vote. Unless it is a spare of `--join`, it serves few
-    /// [calls](super::Facts::check_call).
+    /// It gets all data and has no vote. Unless it has joined with `--join` and waits to become a
+    /// voter, it serves few [calls](super::Facts::check_call).
     Learner,
 }
 
@@ -20,7 +20,7 @@ impl MemberKind {
         Self::of_flag(member.is_learner)
     }
 
-    /// The kind for which etcd's messages and rows have this flag.
+    /// Converts the `is_learner` flag of etcd's messages and rows.
     pub(crate) const fn of_flag(is_learner: bool) -> Self {
         if is_learner { Self::Learner } else { Self::Voter }
     }

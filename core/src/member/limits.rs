@@ -8,11 +8,11 @@ use quorate_proto::usage::Limit;
 /// All limits of a cluster. They are always replicated as a whole.
 #[derive(Clone, PartialEq, Message)]
 pub struct Limits {
-    /// Grows with each change, and is 0 before the first. In a change that is proposed, it is the
-    /// version which was changed.
+    /// Grows with each change, and is 0 before the first. In a proposal, it is the version on which
+    /// the change is based.
     #[prost(uint64, tag = "1")]
     pub(crate) version: u64,
-    /// In the order of their names.
+    /// The limits, sorted by name.
     #[prost(message, repeated, tag = "2")]
     pub(crate) list: Vec<Limit>,
     /// 0 if each member follows its own setting.

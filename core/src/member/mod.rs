@@ -1,12 +1,16 @@
 //! A member's two state machines, and all that enters and leaves them.
 //!
+//! `Replica` runs consensus, and `State` applies the committed entries. A *shell* is the program
+//! that drives both and does their I/O. A *view* is an immutable snapshot of the state, for reads.
+//!
 //! # Duties of a shell
 //!
 //! A shell gives a state machine any number of inputs, and then takes all its outputs, which is
 //! called a drain. It executes them in their order, and keeps these rules:
 //!
 //! 1. It publishes the view of a drain before the answers of that drain reach clients, and before
-//!    its messages reach the replica. Both may precede [`StateOutput::Publish`] among the outputs.
+//!    its messages reach the replica. The answers and the messages may precede
+//!   [`StateOutput::Publish`] among the outputs.
 //! 2. It keeps the order of the store's reports, of which [`StateInput::Installed`] is one. No
 //!    `Stored`, `Synced` or `FilesRewritten` may be about a store that a snapshot has replaced.
 //! 3. It reports the newest batch that the store has. [`StateInput::Stored`] and

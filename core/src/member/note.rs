@@ -1,4 +1,5 @@
-//! Events for the log file.
+//! Events that a member reports to operators. "Log file" means the server's text log, and "log"
+//! alone means the Raft log.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -49,7 +50,7 @@ pub enum Note {
     },
     /// The log's disk has not confirmed a write for a long time.
     LogStalled {
-        /// The oldest unconfirmed batch.
+        /// The sequence number of the oldest unconfirmed write to the log.
         number: u64,
     },
     /// This leader's log disk is repeatedly slower than a quorum's: leadership is handed over.
@@ -86,7 +87,7 @@ pub enum Note {
         rules: ApplyRules,
     },
     /// A member's release does not know the rules by which the cluster applies entries, so this
-    /// leader sends it none; or it does again.
+    /// leader sends it no entries. Also noted when the member knows the rules again.
     MemberOutdated {
         /// The member.
         member: MemberId,
@@ -162,7 +163,7 @@ pub enum Note {
     LeaderSuspected {
         /// The leader.
         leader: MemberId,
-        /// Whether it refuses this member's connections. Otherwise it is silent.
+        /// Whether the leader refuses this member's connections. If not, the leader is only silent.
         refuses_connections: bool,
     },
     /// A leader whose silence this member suspected is alive.
@@ -184,7 +185,7 @@ pub enum Note {
     /// [`Config::sends_clients_away`](super::Config::sends_clients_away).
     #[non_exhaustive]
     Fitness {
-        /// Why it cannot.
+        /// Why the member cannot serve; `None` if it can again.
         unfit: Option<super::Unfit>,
     },
     /// This leader has dropped proposals that came so late that their calls may have failed.
@@ -198,7 +199,7 @@ pub enum Note {
     HandsOver {
         /// Its successor.
         to: MemberId,
-        /// Whether it has chosen that member itself.
+        /// Whether this leader has chosen the successor itself.
         is_chosen: bool,
     },
     /// An entry has deleted keys. Only with

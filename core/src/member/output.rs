@@ -1,5 +1,9 @@
 //! All outputs of a member: one enum for each state machine. An output that must wait for durable
 //! data is emitted only afterwards. [`member`](super) has the rules for their execution.
+//!
+//! The *replica* runs consensus, and the *state* applies committed entries. The *shell* drives both
+//! and executes their outputs. A *drain* takes all waiting outputs. A *view* is an immutable
+//! snapshot of the state. "Log" is the Raft log, and "log file" is the text log for operators.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -88,7 +92,7 @@ pub enum StateOutput {
         /// The frame.
         frame: pb::WatchResponse,
     },
-    /// To the shell: the newest view, for reads that need no barrier.
+    /// To the shell: the newest view, for reads that need no ReadIndex round.
     Publish(View),
     /// To the store; answered by `Stored`, and by `Synced` if it asks for that.
     Store(Batch),
@@ -102,7 +106,8 @@ pub enum StateOutput {
         leads: Option<Leadership>,
     },
     /// To any thread, if [`Config::reads_history_apart`](super::Config::reads_history_apart): a
-    /// read for late watchers; answered by `HistoryRead`. The next one follows that answer.
+    /// read for watchers that are behind; answered by `HistoryRead`. No further read is emitted
+    /// before that answer.
     ReadHistory(HistoryRead),
     /// To the transport: a message to another member.
     Send {

@@ -1,4 +1,5 @@
-//! The snapshot that a replica keeps for members that fell behind.
+//! The snapshot that the replica, a member's consensus state machine, keeps for members that fell
+//! behind.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -39,7 +40,8 @@ impl fmt::Debug for Snapshot {
     }
 }
 
-/// The newest snapshot, until the log is cut behind it. It holds disk space meanwhile.
+/// The newest snapshot, which is kept until the log is compacted past its index. It holds disk
+/// space meanwhile.
 #[derive(Debug, Default)]
 pub(crate) struct Pinned(Option<(LogIndex, Snapshot)>);
 
@@ -48,6 +50,7 @@ impl Pinned {
         self.0 = Some((index, snapshot));
     }
 
+    /// Drops the snapshot if the log, which now begins after `start`, no longer continues it.
     pub(crate) fn handle_cut(&mut self, start: LogIndex) {
         self.0.take_if(|(index, _)| *index < start);
     }
@@ -65,7 +68,8 @@ impl Pinned {
         );
     }
 
-    /// The output that sends this message; `None` for the announcement of a snapshot that is gone.
+    /// The output that sends this message; `None` for a `MsgSnap` that announces a snapshot that is
+    /// gone.
     pub(crate) fn output(&self, to: MemberId, message: Box<Message>) -> Option<ReplicaOutput> {
         if message.r#type() != MessageType::MsgSnap {
             return Some(ReplicaOutput::Send { to, message });

@@ -1,5 +1,8 @@
 //! The messages between a member's two state machines. A shell forwards them in order, and needs
 //! none of their variants. Only the simulator and tests look inside.
+//!
+//! The *replica* runs consensus, and the *state* applies committed entries. The *shell* drives both
+//! and does their I/O. A *barrier* is a ReadIndex request.
 
 use alloc::vec::Vec;
 
@@ -64,14 +67,14 @@ super::inputs! {
         /// Asks for a read index: the entry that must be applied for reads to be current.
         #[doc(hidden)]
         Barrier { context: BarrierId },
-        /// Entries are applied in memory up to here. The digest of the state is equal on all
-        /// members.
+        /// Entries are applied in memory up to here. `digest` is a hash over all applied writes,
+        /// and is equal on all members at this index.
         #[doc(hidden)]
         Applied { index: LogIndex, digest: u64 },
         /// Whether a committed membership change takes effect; comes before its `Applied`.
         #[doc(hidden)]
         Changed { index: LogIndex, is_accepted: bool },
-        /// The store durably holds everything up to here, so the log may be cut behind it.
+        /// The store durably holds everything up to here, so the log may be compacted up to here.
         #[doc(hidden)]
         Synced { metadata: SnapshotMetadata },
         /// The store's content at that position of the log.
@@ -107,8 +110,9 @@ super::inputs! {
 }
 
 impl ToState {
-    /// Whether the state applies entries for this message. The next drain then publishes a view.
-    /// A shell that first releases its current view saves the state a copy of the key index.
+    /// Whether the state applies entries for this message. The state's next outputs then include a
+    /// new view (a snapshot for reads). A shell that first releases its current view saves the
+    /// state a copy of the key index.
     pub const fn has_entries(&self) -> bool {
         matches!(self, Self::Committed { .. })
     }

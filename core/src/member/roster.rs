@@ -1,4 +1,7 @@
 //! The replicated state of the [autopilot](crate::autopilot), and its steps.
+//!
+//! The autopilot adds, promotes and removes the members of a cluster that was started with
+//! `--join`. A *machine* is a host, and an operator *retires* one to take it out of the cluster.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -20,14 +23,14 @@ pub struct Roster {
     /// A newcomer is listed before it is added, so that it never looks as if added by hand.
     #[prost(fixed64, repeated, tag = "3")]
     pub(crate) members: Vec<u64>,
-    /// The names of the machines that give up their votes and may not join, oldest first. An ID in
-    /// hex stands for one member whose machine shares its name.
+    /// The names of the machines that give up their votes and may not join, oldest first. Where
+    /// several machines have the same name, the entry is the member's ID in hex.
     #[prost(string, repeated, tag = "4")]
     pub(crate) retired: Vec<String>,
     /// The retired member that sends its clients away, because it is removed next; 0 for none.
     #[prost(fixed64, tag = "5")]
     pub(crate) leaving: u64,
-    /// The voters that were added by hand before `voters` was set, so that it includes them.
+    /// The voters that were added by hand before `voters` was set. They count towards that number.
     #[prost(fixed64, repeated, tag = "6")]
     pub(crate) counted: Vec<u64>,
 }

@@ -8,7 +8,7 @@ pub enum Unfit {
     CutOff,
     /// Its disk lacks entries that a quorum has had for a while.
     LogBehind,
-    /// It has committed entries, and applies none.
+    /// It has committed entries to apply, but makes no progress.
     NotApplying,
     /// Its disk is nearly full, so it gets no entries.
     DiskFull,

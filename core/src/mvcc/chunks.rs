@@ -12,9 +12,10 @@
 //! Invariants
 //! - All chunks are read at one revision, that of the first. Together they are what
 //!   [`KvView::range`] returns.
-//! - Between two steps nothing of the store is held: each step reads the view it is given, which
-//!   must not be older than the one before. A client that stops reading keeps no history alive, and
-//!   gets an error if its revision was compacted meanwhile.
+//! - A chunk is filled in one or more *steps*. Between two steps nothing of the store is held: each
+//!   step reads the view (snapshot of the store) that it is given, which must not be older than the
+//!   one before. A client that stops reading keeps no history alive, and gets an error if its
+//!   revision was compacted meanwhile.
 //! - A step reads at most [`CHUNK_STEP_KEYS_MAX`] keys, and ends after the key that reaches
 //!   [`CHUNK_STEP_BYTES_MAX`], so that other work can run in between.
 //!
@@ -298,7 +299,7 @@ impl<C: Chunk> Chunks<C> {
             return Ok(false);
         }
         if named.keys > left.keys && left.keys < CHUNK_STEP_KEYS_MAX {
-            // The next step has room for all.
+            // The next step has enough budget for the whole leaf.
             return live.iter().next().map_or(Ok(false), |(key, _)| Err(StopReason::at(key)));
         }
         let Some(fields) = listing.fields(live, &named).map_err(StopReason::Fault)? else {

@@ -1,8 +1,9 @@
 //! Compaction: removes the history that no read from some revision on needs.
 //!
-//! A request moves the compacted revision at once; the rows are removed slice by slice afterwards.
-//! Rows of one key are removed oldest first, so that a restart at any moment finds a valid history.
-//! A compaction requested while another runs is queued; the newest replaces earlier ones.
+//! A request moves the compacted revision at once; the rows are removed afterwards, in bounded
+//! steps called *slices*. Rows of one key are removed oldest first, so that a restart at any moment
+//! finds a valid history. A compaction requested while another runs is queued; the newest replaces
+//! earlier ones.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -25,9 +26,10 @@ pub(super) struct Compaction {
     target: i64,
     /// The next key to look at.
     cursor: Vec<u8>,
-    /// The hash of history before it, if it is taken; never if an earlier one was unfinished.
+    /// Hashes the history as it was before this compaction. `None` if the store is too large, or if
+    /// this compaction was queued or resumed after a restart.
     hash: Option<HashWalk>,
-    /// The revision requested meanwhile.
+    /// The target of the newest compaction that was requested while this one runs.
     queued: Option<i64>,
 }
 

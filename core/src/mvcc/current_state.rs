@@ -1,4 +1,8 @@
 //! The current key-value state.
+//!
+//! It consists of the key index, which is in memory, and the *records* with the values. *Key
+//! metadata* is a stored copy of the records without their values, from which a start rebuilds the
+//! index. A *view* is an immutable snapshot of this state.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -38,8 +42,8 @@ impl Mvcc {
         Self::open_showing(snapshot, KEY_METADATA_RECORDS_MAX, &mut |_| ())
     }
 
-    /// Like [`open`](Self::open), and shows all key metadata, oldest first. New rows of it get
-    /// `key_metadata_max` entries.
+    /// Like [`open`](Self::open), and passes all key metadata to a callback, oldest first. New rows
+    /// of key metadata get `key_metadata_max` entries.
     pub fn open_showing(
         snapshot: Arc<dyn StateRead>,
         key_metadata_max: usize,
@@ -181,7 +185,7 @@ fn load_index(
     Ok((builder.finish(), metadata_table, newest))
 }
 
-/// Bounds of a batch in keys and bytes; within them, it grows with the index.
+/// Bounds of a batch in keys and bytes. Within these bounds, batches grow with the index.
 const BUILDER_KEYS_MIN: usize = 1 << 18;
 const BUILDER_KEYS_MAX: usize = 1 << 20;
 const BUILDER_BYTES_MAX: usize = 64 << 20;

@@ -1,6 +1,6 @@
 //! Encodes keys for responses. A record is an encoded `KeyValue`, so it is copied as it is. The
-//! fields of a whole leaf are cached: its records are scattered over memory, and finding each takes
-//! longer than copying all.
+//! encoded `kvs` fields for a whole leaf of the key index are cached together, because the leaf's
+//! records are scattered over memory, and finding them takes longer than copying them.
 
 use alloc::vec::Vec;
 
@@ -27,14 +27,14 @@ impl Listing<'_> {
     pub(super) fn fields(
         &self,
         live: &Live<'_>,
-        named: &RecordSpan,
+        span: &RecordSpan,
     ) -> Result<Option<Bytes>, StorageFault> {
-        self.view.records.cached(named, &mut || {
+        self.view.records.cached(span, &mut || {
             let mut fields = Vec::new();
             for (key, version) in live.iter() {
                 let record = self.record(key, &version)?;
                 // Assumes that all records are as large as this one.
-                if fields.len().max(record.len() * named.keys) > CACHED_BYTES_MAX {
+                if fields.len().max(record.len() * span.keys) > CACHED_BYTES_MAX {
                     return Ok(None);
                 }
                 push(&mut fields, &record);

@@ -34,7 +34,7 @@ pub struct KvHash {
     pub hash_revision: Revision,
 }
 
-/// The records that etcd counts as needed; its two rules differ in one point.
+/// Which old records etcd counts as needed. Its two rules differ only for tombstones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RetentionRule {
     /// Records that reads need.
@@ -50,6 +50,7 @@ pub(super) struct HashWalk {
     needed: RetentionRule,
     /// Whether any record at all is needed, once known. If none is, all are hashed.
     needs_any: Option<bool>,
+    /// The next record to hash; `None` when the hash is finished.
     next: Option<RevisionKey>,
     digest: Digest<'static, u32, Tables<16>>,
 }
@@ -117,18 +118,18 @@ impl HashWalk {
         self.next.is_none()
     }
 
-    /// Hashes up to `work_max` more records, but at least one. A record counts once more for every
-    /// KiB of it.
+    /// Hashes up to `work_max` more records, but at least one. A record costs one unit of work,
+    /// plus one for each full KiB of its size.
     pub(super) fn walk(&mut self, work_max: usize) -> Result<(), StorageFault> {
         let Some(from) = self.next.take() else { return Ok(()) };
         let records = self.view.records.clone();
-        let mut left = work_max.max(1);
+        let mut work_left = work_max.max(1);
         records.scan(from, self.until, &mut |row, stored| {
-            if left == 0 {
+            if work_left == 0 {
                 self.next = Some(row.at);
                 return Ok(ControlFlow::Break(()));
             }
-            left = left.saturating_sub(1 + stored.len() / 1024);
+            work_left = work_left.saturating_sub(1 + stored.len() / 1024);
             self.hash_record(row, stored)?;
             Ok(ControlFlow::Continue(()))
         })

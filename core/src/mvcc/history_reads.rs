@@ -1,4 +1,5 @@
-//! Reads history for watches.
+//! Reads history for watches: by a scan of all records in the order of their revisions, or, for
+//! keys that seldom change, by looking up their changes in the key index.
 
 use core::ops::ControlFlow;
 
@@ -13,9 +14,9 @@ use crate::ids::Revision;
 use crate::schema::key_metadata::KeyMetadata;
 use crate::schema::{RevisionKey, RowKey, record};
 
-/// Reading a record by itself costs as much as scanning so many.
+/// Reading a record by itself costs as much as scanning this many records.
 const SCANNED_PER_READ: usize = 8;
-/// Scanning a record costs as much as so many steps in the index.
+/// Scanning a record costs as much as visiting this many keys or versions in the key index.
 const INDEX_STEPS_PER_SCANNED: usize = 16;
 
 impl History for KvView {
@@ -39,26 +40,26 @@ impl History for KvView {
         }
         let from = span.from.get().max(0);
         let until = span.until.get().min(self.revision);
-        let mut unseen = until.max(from.saturating_sub(1)).saturating_add(1);
-        let mut looked_at = 0_usize;
+        let mut first_unread = until.max(from.saturating_sub(1)).saturating_add(1);
+        let mut records_scanned = 0_usize;
         let mut bytes = 0;
-        let mut current = None;
+        let mut current_revision = None;
         self.records.scan(RevisionKey::first_of(from), until, &mut |row, record| {
-            if current != Some(row.at.main) {
-                if looked_at >= span.records_max.max(1) || bytes >= span.bytes_max.max(1) {
-                    unseen = row.at.main;
+            if current_revision != Some(row.at.main) {
+                if records_scanned >= span.records_max.max(1) || bytes >= span.bytes_max.max(1) {
+                    first_unread = row.at.main;
                     return Ok(ControlFlow::Break(()));
                 }
-                current = Some(row.at.main);
+                current_revision = Some(row.at.main);
             }
-            looked_at += 1;
+            records_scanned += 1;
             bytes += record.len();
             if keys.contains(record::load_key(record)?) {
                 visit(Revision(row.at.main), load_event(row, record)?);
             }
             Ok(ControlFlow::Continue(()))
         })?;
-        Ok(Revision(unseen))
+        Ok(Revision(first_unread))
     }
 
     fn sparse_changes(
@@ -73,14 +74,16 @@ impl History for KvView {
             .then(|| self.index.since(keys, (from, until), span.records_max / SCANNED_PER_READ));
         let Some(found) = found.flatten() else { return Ok(None) };
         let cost = found.changes.len() * SCANNED_PER_READ;
+        // A scan of the same revisions, at about one record each, would be cheaper.
         if cost as i64 > found.until - from + 1 {
             return Ok(None);
         }
         let mut reached = found.until + 1;
         let mut bytes = 0;
-        let mut current = None;
+        let mut current_revision = None;
         for (at, (key, version)) in found.changes {
-            if current.replace(at.main) != Some(at.main) && bytes >= span.bytes_max.max(1) {
+            if current_revision.replace(at.main) != Some(at.main) && bytes >= span.bytes_max.max(1)
+            {
                 reached = at.main;
                 break;
             }

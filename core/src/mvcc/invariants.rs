@@ -1,4 +1,5 @@
-//! The rules that the records of each batch for the store must keep. A server checks them, too.
+//! The rules that the records of each batch for the store must keep. These checks run in
+//! production, not only in tests.
 //!
 //! They concern only the rows that this process writes, so the store may begin with any content.
 
@@ -10,7 +11,8 @@ use crate::storage::{Table, Write};
 
 impl Mvcc {
     /// Checks that a batch has each revision after `before`, and removes only compacted records.
-    /// Recoveries have `raised` the revision to these values meanwhile, without records.
+    /// `raised` lists the revisions to which a recovery has moved the store meanwhile without
+    /// writing records. Gaps up to those revisions are allowed.
     pub(crate) fn check_batch(
         &self,
         before: Revision,

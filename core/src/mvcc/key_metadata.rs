@@ -70,7 +70,7 @@ struct TableRewrite {
 }
 
 impl KeyMetadataTable {
-    /// Loads the metadata of a store; new rows get `records_max` entries. Shows the entries of
+    /// Loads the metadata of a store; new rows get `records_max` entries. Visits the entries of
     /// records that still exist, oldest first, and returns the newest change that has one.
     pub(super) fn load(
         snapshot: &dyn StateRead,
@@ -251,7 +251,7 @@ impl TableRewrite {
 /// The removed records that the store lists.
 struct RemovedRecords {
     sorted: Vec<RevisionKey>,
-    /// How many of them were passed by [`has`](Self::has).
+    /// How many of the removed records [`has`](Self::has) has already moved past.
     passed: usize,
     /// The numbers of the rows that list them.
     rows: Range<u64>,

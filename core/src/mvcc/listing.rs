@@ -18,7 +18,8 @@ use crate::error::StorageFault;
 use crate::history::KeyRange;
 use crate::schema::{RowKey, record};
 
-/// Smallest limit of a request that is taken for a page of a list, and not for a look at its start.
+/// A request with at least this limit is assumed to be one page of a longer list. With a lower
+/// limit, no upcoming records are cached.
 const PAGE_KEYS_MIN: usize = 16;
 
 /// A range of keys that is being read at one revision.
@@ -35,17 +36,19 @@ impl<'a> Listing<'a> {
         Self { view, keys, main: view.revision, limit: None }
     }
 
-    /// Like [`KvView::load`], for the key that the list is at.
+    /// Like [`KvView::load`], for the current key of the list.
     pub(crate) fn load(&self, key: &[u8], version: &Version) -> Result<KeyValue, StorageFault> {
         record::load(&self.record(key, version)?)
     }
 
-    /// Likewise, without decoding it.
+    /// Like `load`, but returns the encoded record.
     pub(super) fn record(&self, key: &[u8], version: &Version) -> Result<Bytes, StorageFault> {
         let Self { view, keys, main, limit } = *self;
         if matches!(keys, KeyRange::One(_)) || limit.is_some_and(|limit| limit < PAGE_KEYS_MIN) {
             return view.record(version);
         }
+        // The store calls the closure for other records of the block, to ask which ones to cache.
+        // `room` is how many keys to look ahead.
         let mut end = None;
         view.records.get_listed(version.at, &mut |row, record, room| {
             let Ok(other) = record::load_key(record) else { return false };

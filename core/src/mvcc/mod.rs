@@ -28,7 +28,8 @@
 //!   snapshot if its main revision is at most `stored`, in memory otherwise.
 //! - A mutation that changes nothing takes no revision.
 //! - A view never changes, whatever is written, stored or compacted after it was taken.
-//! - Work that grows with the store (compaction, the hash that goes with it) runs in slices.
+//! - Work that grows with the store (compaction, the hash that goes with it) runs in *slices*:
+//!   bounded steps, between which other requests are served.
 //!
 //! Deliberately absent: leases (a record only names one; the lessor follows the events), watches,
 //! permissions, quotas, and clients that wait for a compaction.

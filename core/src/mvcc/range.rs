@@ -1,7 +1,7 @@
 //! Reading keys: every option of etcd's `Range`.
 //!
-//! Filters, order and limit need only the index, except order by value. Records are read last, and
-//! only those that are returned.
+//! Filters, order and limit need only the key index in memory, except order by value. *Records*,
+//! the stored rows with the values, are read last, and only those that are returned.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -195,7 +195,7 @@ impl KvView {
     }
 }
 
-/// Reads records in the order in which they are stored, and returns them in that of `found`.
+/// Reads records in the order in which they are stored, and returns them in the order of `found`.
 fn load_by_revision(
     found: &[IndexedKey<'_>],
     mut load: impl FnMut(&IndexedKey<'_>) -> Result<KeyValue, ReadError>,
@@ -304,8 +304,8 @@ fn sorting(request: &RangeRequest) -> Option<(SortTarget, bool)> {
     (target != SortTarget::Key || is_descending).then_some((target, is_descending))
 }
 
-/// Returns after how many keys the search can stop. With a sort target but no sort order,
-/// etcd applies the limit before it sorts, unless there are filters.
+/// Returns the number of keys after which the search can stop. With a sort target but no sort
+/// order, etcd applies the limit before it sorts, unless there are filters.
 fn enough(request: &RangeRequest) -> Option<usize> {
     let cuts_first = request.sort_order == SortOrder::None as i32 && !has_filters(request);
     let is_settled = cuts_first || sorting(request).is_none();

@@ -74,12 +74,13 @@ impl Records {
         self.find(at, |key| self.snapshot.get(Table::Key, key))
     }
 
-    /// Like `get`, for a record that is hardly read again.
+    /// Like `get`, for a record that is unlikely to be read again, and so is not worth caching.
     pub(super) fn get_once(&self, at: RevisionKey) -> Result<Bytes, StorageFault> {
         self.find(at, |key| self.snapshot.get_once(Table::Key, key))
     }
 
-    /// Like `get`, for a record of a list.
+    /// Like `get`, for a record that is read as part of a range. The store may cache upcoming
+    /// records of that range with it.
     pub(super) fn get_listed(
         &self,
         at: RevisionKey,

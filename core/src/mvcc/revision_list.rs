@@ -1,8 +1,9 @@
 //! A sequence in order of revisions that only grows at its end and is only cut at its front.
 //!
-//! Persistent: clones share blocks, and changing one clone copies a single path. Blocks form a
-//! tree of even height (`BLOCK_MAX` wide, so a million items are four blocks deep): finding an item
-//! by revision, appending and cutting all cost O(log n), and dropping it never recurses deeper.
+//! The list is copy-on-write: clones share blocks, and changing one clone copies a single path.
+//! Blocks form a tree with all leaves at the same depth (`BLOCK_MAX` wide, so a million items are
+//! four blocks deep): finding an item by revision, appending and cutting all cost O(log n), and
+//! dropping it never recurses deeper.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

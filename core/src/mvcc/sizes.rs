@@ -1,12 +1,15 @@
 //! The bytes of all records below chosen prefixes, history included.
 //!
+//! A new prefix is counted gradually, in the same bounded steps (*slices*) as compaction. Its
+//! *cursor* is the first version that has not been counted yet.
+//!
 //! ```text
 //!   versions, by key and revision   a1 a4 b2 b3 | b7 c5 c6
 //!                                   '-counted--' cursor: moves in the slices of a compaction
 //! ```
 //!
-//! Invariant: a size is that of the index's versions before the cursor. Writes and compactions
-//! correct it only for those.
+//! Invariant: a prefix's size is the sum over its versions in the key index that are before the
+//! cursor. Writes and compactions adjust the size only for such versions.
 
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -87,7 +90,7 @@ impl Mvcc {
         self.sizes.sort_by(|a, b| a.prefix.cmp(&b.prefix));
     }
 
-    /// These prefixes and their bytes, which are too few until all versions are counted.
+    /// The tracked prefixes and their sizes. A size is too low until all versions are counted.
     pub(crate) fn prefix_sizes(&self) -> Vec<(Bytes, u64)> {
         self.sizes.iter().map(|size| (size.prefix.clone(), size.bytes)).collect()
     }

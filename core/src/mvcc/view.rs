@@ -1,4 +1,8 @@
 //! An immutable view of keys and history.
+//!
+//! The key index, which is in memory, has the *versions* of each key. A version names the *record*
+//! that holds its value. A *main revision* is what clients call a revision; sub-revisions number
+//! the changes within it.
 
 use alloc::sync::Arc;
 use core::ops::ControlFlow;

@@ -1,4 +1,5 @@
-//! One mutation of the store.
+//! One mutation of the store: all writes of one request. They share a *main revision*, and are
+//! numbered by sub-revisions within it.
 
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -57,7 +58,7 @@ impl<'a> Writer<'a> {
 
     /// Sets a key.
     pub fn put(&mut self, key: &Bytes, value: &Bytes, lease: LeaseId) {
-        let version = self.mvcc.now.index.put(key, self.next());
+        let version = self.mvcc.now.index.put(key, self.next_revision_key());
         let kv = KeyValue {
             key: key.clone(),
             create_revision: version.created,
@@ -80,7 +81,7 @@ impl<'a> Writer<'a> {
             ControlFlow::Continue(())
         });
         for key in &keys {
-            let version = Version::tombstone(self.next());
+            let version = Version::tombstone(self.next_revision_key());
             self.events.push(history_reads::deletion(key.clone(), version.at.main));
             self.mvcc.now.index.push(key, version);
             self.write(version, record::encode_tombstone(key.clone()));
@@ -114,7 +115,7 @@ impl<'a> Writer<'a> {
         self.writes.truncate(savepoint.changes);
     }
 
-    fn next(&self) -> RevisionKey {
+    fn next_revision_key(&self) -> RevisionKey {
         let sub = i64::try_from(self.events.len()).unwrap_or(i64::MAX);
         RevisionKey { main: self.before.saturating_add(1), sub }
     }

@@ -1,4 +1,4 @@
-//! Encodes a member's configuration.
+//! The protobuf form of a member's configuration in a recording of its inputs.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -171,7 +171,8 @@ fn narrow(number: u64) -> usize {
     usize::try_from(number).unwrap_or(usize::MAX)
 }
 
-/// Recordings of a release with newer rules are replayed by the newest known ones.
+/// If a recording names newer rules for applying entries than this release knows, it is replayed by
+/// the newest known rules.
 fn rules(number: u64) -> ApplyRules {
     if number == 0 {
         return ApplyRules::Etcd;

@@ -1,4 +1,7 @@
-//! Encodes the events of a state: inputs, timeouts and drains.
+//! The protobuf form of the events in a recording of `State`: inputs, timeouts and drains.
+//!
+//! A *drain* takes all waiting outputs, and its *outline* is a hash of them. The *digest* is a
+//! running hash over all applied writes.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -39,7 +42,8 @@ pub struct Beginning {
     /// The release that wrote it.
     #[prost(string, tag = "5")]
     pub release: String,
-    /// Earlier inputs that still matter to a state that is opened here: only the last of its kind.
+    /// Earlier inputs that a replay which starts at this file still needs. Only the last input of
+    /// each kind is kept.
     #[prost(message, repeated, tag = "6")]
     pub context: Vec<Event>,
     /// Id of the last proposal.
@@ -396,7 +400,8 @@ impl Action {
         }
     }
 
-    /// Sets all digests to 0, which means unknown. They would allow to guess values.
+    /// Sets all digests to 0, which means unknown. Digests would let someone test guesses of the
+    /// values.
     pub fn clear_digests(&mut self) {
         match self {
             Self::Drain(Drain { applied: Some(applied), .. }) => applied.digest = 0,

@@ -1,4 +1,5 @@
-//! Records without the values of keys: each is replaced by its length and a hash.
+//! Removes the values of keys from the records of a recording: each value is replaced by its length
+//! and a hash. For a replay, a record is *filled* with made-up values, the *substitutes*.
 //!
 //! ```text
 //!   content   | 0a 03 f o o 12 05 | h e l l o | 18 07 |
@@ -9,8 +10,8 @@
 //! Messages are not decoded, so everything else stays byte for byte, and a replay meets the same
 //! sizes and limits.
 //!
-//! Invariant: substitutes are equal if their values were, and have their length. They differ
-//! otherwise, except for a collision of 64 bits.
+//! Invariant: a substitute has the length of its value. Two substitutes are equal exactly if their
+//! values were, unless the 64-bit hashes collide.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -45,12 +46,14 @@ enum Layout {
     Value,
     /// Values are in these fields of a message.
     Message(&'static [(u32, &'static Layout)]),
-    /// The layout holds only for a message in which this field has this number.
+    /// A field number, a value and a layout: the layout applies only to a message in which that
+    /// field has that value.
     If(u32, u64, &'static Layout),
 }
 
 use Layout::{If, Message, Value};
 
+// The numbers are protobuf field numbers of the message that each static is named after.
 static PUT: Layout = Message(&[(2, &Value)]);
 static COMPARE: Layout = Message(&[(7, &Value)]);
 static OPERATION: Layout = Message(&[(2, &PUT), (4, &TXN)]);
@@ -83,7 +86,7 @@ impl Layout {
     }
 }
 
-/// Returns a number among those with which a message begins.
+/// Returns the value of field `wanted`, if it is among the varint fields at the message's start.
 fn leading_number(mut message: &[u8], wanted: u32) -> Option<u64> {
     while let (tag, WireType::Varint) = decode_key(&mut message).ok()? {
         let number = decode_varint(&mut message).ok()?;
@@ -94,7 +97,7 @@ fn leading_number(mut message: &[u8], wanted: u32) -> Option<u64> {
     None
 }
 
-/// Takes bytes that follow their length.
+/// Takes a length-prefixed run of bytes.
 fn take_counted<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(decode_varint(rest).ok()?).ok()?;
     rest.split_off(..length)
@@ -128,7 +131,8 @@ pub fn hash_values(record: &[u8], content: Content, hash: &dyn Fn(&[u8]) -> u64)
     hashed
 }
 
-/// Whether a row depends on a hash of values that has no secret key. Stores open without them.
+/// Whether a row depends on a hash of values that has no secret key. A store can be opened without
+/// such rows.
 pub fn reveals_values(table: u32, key: &[u8]) -> bool {
     table == Table::Meta as u32 && [DIGEST, checksum::NAME].map(str::as_bytes).contains(&key)
 }
@@ -136,7 +140,8 @@ pub fn reveals_values(table: u32, key: &[u8]) -> bool {
 /// Substitutes for the values of one run of a member.
 #[derive(Debug, Default)]
 pub struct Substitutes {
-    /// For each length below that of a hash, a number for each hash: a part of it could collide.
+    /// Values shorter than a hash get sequence numbers, because truncated hashes could collide.
+    /// This maps each hash to its number, separately for each length.
     short: [BTreeMap<u64, u64>; HASH_BYTES],
 }
 

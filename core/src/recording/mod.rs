@@ -10,13 +10,13 @@
 //!
 //! A state is deterministic, so the same events give the same outputs. Outputs are not stored: an
 //! [`Outline`] of them is enough to find the first that differs. An event after which entries were
-//! applied has the state's digest, too.
+//! applied also has the state's *digest*, a running hash over all applied writes.
 //!
 //! Invariants:
 //! - a record is complete and undamaged, or an error names its place;
 //! - a number in the header changes with the format: other formats are refused.
 //!
-//! Deliberately absent: files. The shells write and read them.
+//! Deliberately absent: files. The server and the simulator write and read them.
 
 mod config;
 pub mod events;

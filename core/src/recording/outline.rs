@@ -1,7 +1,8 @@
-//! An outline of a state's outputs, to compare two runs at little cost.
+//! An *outline* is a running hash of the outputs of `State`, to compare two runs at little cost.
 //!
 //! It covers what was put out, to whom, at which revisions, and the size of rows, but no keys and
-//! values: the state's digest covers those.
+//! values: the state's digest, a hash over all applied writes, covers those. The first number of
+//! each output identifies its kind. Stored recordings depend on these numbers.
 
 use quorate_proto::etcdserverpb::WatchResponse;
 
@@ -56,10 +57,10 @@ impl Outline {
             }
             StateOutput::Send { to, .. } => self.put(&[16, to.get()]),
             StateOutput::ToReplica(message) => self.message(message),
-            // Earlier releases wrote this format without them.
+            // Left out, so that recordings of earlier releases, which lack these outputs, match.
             StateOutput::Backup { .. }
             | StateOutput::Note(Note::AmbiguousRole { .. } | Note::KeysDeleted { .. }) => {}
-            // The frames that follow show what it has read.
+            // Left out: the watch responses that follow show the result of the read.
             StateOutput::ReadHistory(_) => {}
             StateOutput::Note(_) => self.put(&[17]),
             StateOutput::Halt(_) => self.put(&[18]),
@@ -105,7 +106,7 @@ impl Outline {
     }
 }
 
-/// Tells refusals from each other, and from small numbers.
+/// A number for a refusal. The top bit keeps it apart from the numbers of successful outcomes.
 fn number(refusal: Refusal) -> u64 {
     1 << 63 | refusal as u64
 }

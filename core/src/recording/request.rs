@@ -1,4 +1,4 @@
-//! Encodes clients' calls.
+//! The protobuf form of clients' calls in a recording of a member's inputs.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -14,7 +14,7 @@ use crate::input::{MemberAddition, Request};
 /// A client's call, with the user who made it.
 #[derive(Clone, PartialEq, Message)]
 pub struct Call {
-    /// The token.
+    /// The number by which the server matches the response to this call. It is not an auth token.
     #[prost(uint64, tag = "1")]
     pub token: u64,
     #[prost(message, required, tag = "2")]

@@ -7,13 +7,15 @@
 //!
 //! A store has many files, and damage to one can remove rows and leave the others intact. Each
 //! start therefore counts what it reads, and compares. Sums wrap and do not depend on order, so
-//! that a row is added or removed in constant time. Of a record only the key counts: the store has
-//! its own checksums of the bytes, and a compaction removes records without reading them.
+//! that a row is added or removed in constant time. For a record (a row of the table `key`), only
+//! the row's key is summed: the store has its own checksums of the bytes, and a compaction removes
+//! records without reading them.
 //!
 //! Invariant: the row is valid only if it has the current applied index. Otherwise a release that
 //! does not know the row has written since, and the next batch corrects it.
 //!
-//! Deliberately absent: rows of the table `heads`. They are compared with the records.
+//! Deliberately absent: rows of the table `heads`, which holds the *key metadata*: the records
+//! without their values. They are compared with the records.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

@@ -1,8 +1,9 @@
 //! Entries that set a row of `meta` which etcd and earlier releases do not have.
 //!
-//! Such an entry sets a member's attributes to what they are, and has the row's name and value in
-//! the place of the user. Programs that do not know the row apply it without effect, so the row is
-//! no part of the digest.
+//! Such an entry sets a member's attributes to their current values, and carries the row's name and
+//! value (in hex) in the `username` of its header. Programs that do not know the row apply the
+//! entry without effect. So the row is left out of the digest, the hash by which members compare
+//! their states.
 
 use alloc::format;
 use alloc::string::String;
@@ -44,7 +45,8 @@ pub(crate) fn request(name: &str, value: &impl Message, member: &Member) -> Inte
     }
 }
 
-/// The value in such a request. No client can make one, whatever its user is called.
+/// The value in such a request. A client cannot forge one by its choice of user name, because
+/// clients cannot set a member's attributes.
 pub(crate) fn parse<M: Message + Default>(name: &str, request: &InternalRaftRequest) -> Option<M> {
     request.cluster_member_attr_set.as_ref()?;
     let bytes = request.header.as_ref()?.username.strip_prefix(name)?.split_whitespace();

@@ -34,8 +34,8 @@ pub(crate) fn load(message: &[u8]) -> impl Iterator<Item = LogIndex> + use<> {
     GrantIndexes::decode(message).unwrap_or_default().indexes.into_iter().map(LogIndex)
 }
 
-/// Returns the rows of leases that have an index, without it. A cluster that is restored from a
-/// snapshot has another log, and etcd knows no such indexes.
+/// Returns writes that remove the grant index from every lease's row that has one. A cluster that
+/// is restored from a snapshot has another log, and etcd knows no such indexes.
 pub fn stripped_rows(snapshot: &dyn StateRead) -> Result<Vec<Write>, StorageFault> {
     let mut rows = Vec::new();
     snapshot.scan(Table::Lease, &[], &[], &mut |key, value| {

@@ -1,7 +1,9 @@
-//! Tells two histories apart that have one cluster ID.
+//! Tells two histories apart that have the same cluster ID. A *history* is everything that a
+//! cluster has committed since it was founded or restored.
 //!
-//! The cluster ID follows from the flags, so a cluster that is founded or restored again with them
-//! has it, too. How it began differs:
+//! The cluster ID is derived from the command-line flags, so a cluster that is founded or restored
+//! again with the same flags gets the same ID. This row records how the cluster began, which
+//! differs:
 //!
 //! ```text
 //!   meta  quorate.history   first revision, hash of the entry that published the first member
@@ -11,7 +13,8 @@
 //! Invariants
 //! - Each part is 0 for unknown, or the same on all members of one history for ever. A cluster that
 //!   etcd or an earlier release began may have neither.
-//! - The row is no part of the digest, so members may lack it.
+//! - The row is left out of the digest, the hash by which members compare their states, so members
+//!   may lack it.
 
 use bytes::Bytes;
 

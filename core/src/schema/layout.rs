@@ -2,9 +2,9 @@
 //! or how entries are applied to them.
 //!
 //! The number is in a row that etcd does not have. A store without the row was written before there
-//! were numbers, and has the first layout; or an etcd member wrote it, and it goes on by etcd's
-//! rules. The number stands for the [rules](ApplyRules) that later entries are applied by. From
-//! layout 3 on, rows of leases have a [grant index](super::grant_indexes).
+//! were numbers, and has the first layout; or an etcd member wrote it, and later entries are
+//! applied by etcd's rules. The number stands for the [rules](ApplyRules) that later entries are
+//! applied by. From layout 3 on, rows of leases have a [grant index](super::grant_indexes).
 
 use alloc::format;
 
@@ -20,8 +20,9 @@ pub const LAYOUT: u64 = ApplyRules::NEWEST.number();
 /// Not in etcd.
 pub(super) const NAME: &str = "quorate.layout";
 
-/// Returns the rules by which the store goes on, if this release knows them: those in its row, or
-/// else `unwritten`, with the row to write.
+/// Returns the rules by which later entries are applied to this store. A store without the row gets
+/// the rules `unwritten`, and the row to write is returned, too. Fails if the store's rules are
+/// newer than `known`.
 pub(crate) fn check(
     snapshot: &dyn StateRead,
     known: ApplyRules,
@@ -40,8 +41,9 @@ pub(crate) fn check(
     })
 }
 
-/// Whether the store may keep its records in segments. The releases that cannot read those know
-/// only earlier layouts, and a member can go back to them until its cluster has left these.
+/// Whether the store may keep its records in segments: files that each hold a range of revisions.
+/// Releases that cannot read segments know only layouts before 3, and a member must be able to
+/// return to such a release as long as its cluster uses one of those layouts.
 pub fn allows_segments(snapshot: &dyn StateRead) -> Result<bool, StorageFault> {
     Ok(meta::load_number(snapshot, NAME)? >= Some(ApplyRules::GrantIndexes.number()))
 }

@@ -18,12 +18,13 @@ use prost::encoding::encode_varint;
 /// Wire types.
 const VARINT: u64 = 0;
 const FIXED_64: u64 = 1;
-const COUNTED: u64 = 2;
+const LENGTH_DELIMITED: u64 = 2;
 const GROUP_START: u64 = 3;
 const GROUP_END: u64 = 4;
 const FIXED_32: u64 = 5;
 const VARINT_BYTES_MAX: usize = 10;
-/// Valid as a text, and invalid as a message.
+/// Valid UTF-8, but not a valid message, because its wire type would be 7. It tells fields of text
+/// from fields of messages.
 const ONLY_TEXT: &[u8] = b"\x7f";
 
 /// One field of a message.
@@ -41,8 +42,9 @@ pub(crate) fn decode<M: Message + Default>(message: &[u8]) -> Option<M> {
     M::decode(message).ok().or_else(|| M::decode(&repair(message, &decodes)?[..]).ok())
 }
 
-/// Returns a message without what the library refuses. The core has no descriptors, so it learns a
-/// field's type by asking whether samples decode in the place of the message.
+/// Returns the message with the fields that the library refuses dropped or repaired. The core has
+/// no protobuf descriptors, so it finds a field's type by trial: it puts sample contents into the
+/// field, and asks `decodes` whether the library accepts them.
 fn repair(mut message: &[u8], decodes: &dyn Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
     let mut repaired = Vec::new();
     while !message.is_empty() {
@@ -51,11 +53,11 @@ fn repair(mut message: &[u8], decodes: &dyn Fn(&[u8]) -> bool) -> Option<Vec<u8>
             repaired.extend_from_slice(encoded);
             continue;
         }
-        let fits = |content: &[u8]| decodes(&encode_field(number, content));
-        let Some(content) = content.filter(|_| fits(&[])) else { continue };
-        let content = match fits(ONLY_TEXT) {
+        let decodes_with = |content: &[u8]| decodes(&encode_field(number, content));
+        let Some(content) = content.filter(|_| decodes_with(&[])) else { continue };
+        let content = match decodes_with(ONLY_TEXT) {
             true => String::from_utf8_lossy(content).into_owned().into_bytes(),
-            false => repair(content, &fits)?,
+            false => repair(content, &decodes_with)?,
         };
         repaired.extend(encode_field(number, &content));
     }
@@ -64,7 +66,7 @@ fn repair(mut message: &[u8], decodes: &dyn Fn(&[u8]) -> bool) -> Option<Vec<u8>
 
 fn encode_field(number: u64, content: &[u8]) -> Vec<u8> {
     let mut field = Vec::new();
-    encode_varint((number << 3) | COUNTED, &mut field);
+    encode_varint((number << 3) | LENGTH_DELIMITED, &mut field);
     encode_varint(content.len() as u64, &mut field);
     field.extend_from_slice(content);
     field
@@ -81,7 +83,7 @@ pub(crate) fn take_field<'a>(rest: &mut &'a [u8]) -> Option<Field<'a>> {
             VARINT => _ = take_varint(rest)?,
             FIXED_64 => _ = rest.split_off(..8)?,
             FIXED_32 => _ = rest.split_off(..4)?,
-            COUNTED => {
+            LENGTH_DELIMITED => {
                 let length = usize::try_from(take_varint(rest)?).ok()?;
                 content = Some(rest.split_off(..length)?);
             }
@@ -96,7 +98,7 @@ pub(crate) fn take_field<'a>(rest: &mut &'a [u8]) -> Option<Field<'a>> {
     }
 }
 
-/// Takes a number. etcd 3.6 accepts bits beyond the 64th, which the library does not.
+/// Takes a varint. etcd 3.6 accepts bits beyond the 64th, which the library does not.
 fn take_varint(rest: &mut &[u8]) -> Option<u64> {
     let last = rest.iter().take(VARINT_BYTES_MAX).position(|byte| *byte < 0x80)?;
     let bytes = rest.split_off(..=last)?;

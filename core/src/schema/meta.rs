@@ -21,9 +21,12 @@ pub const SCHEDULED_COMPACT: &str = "scheduledCompactRev";
 /// The revision of the last compaction finished.
 pub const FINISHED_COMPACT: &str = "finishedCompactRev";
 
-/// Not in etcd: the entry after which this member's state is known to be wrong; 0 if damaged.
+/// Not in etcd: present if this member is *fenced*, which means that it serves nothing until it is
+/// repaired. The value is the index of the entry after which its state is known to be wrong, or 0
+/// if its data is unreadable.
 pub const FENCED: &str = "quorate.fenced";
-/// Not in etcd: the [`Roster`](crate::member::Roster) of a cluster with `--join`.
+/// Not in etcd: the [`Roster`](crate::member::Roster) of a cluster with `--join`: the wanted number
+/// of voters, and the members that may be changed automatically.
 pub const ROSTER: &str = "quorate.roster";
 /// Not in etcd: the [`Limits`](crate::member::Limits) that operators have set.
 pub(crate) const LIMITS: &str = "quorate.limits";

@@ -63,7 +63,7 @@ pub fn own_meta() -> impl Iterator<Item = &'static str> {
 }
 
 /// The rows of `meta` with the operators' settings that a restored cluster keeps: the limits, the
-/// quota, and the retired names.
+/// quota, and the names of machines that were retired from the cluster.
 #[cfg(feature = "internal")]
 pub fn kept_settings(
     rows: &dyn crate::storage::StateRead,
@@ -71,7 +71,7 @@ pub fn kept_settings(
     use crate::member::{Limits, Roster};
     let limits: Limits = extension::load(meta::LIMITS, rows)?;
     let has_limits = !limits.list.is_empty() || limits.quota_bytes > 0;
-    // The new cluster has other members, and writes its first roster for those.
+    // The new cluster has other members, so the roster's list of members is not kept.
     let Roster { retired, .. } = extension::load(meta::ROSTER, rows)?;
     let roster = (!retired.is_empty()).then(|| Roster { retired, ..Roster::default() });
     let roster = roster.map(|roster| extension::row(meta::ROSTER, &roster));
@@ -81,6 +81,6 @@ pub fn kept_settings(
         .collect())
 }
 
-/// The first of the rows in [`own_meta`].
+/// The first five of the rows in [`own_meta`], which lists all of them.
 pub const OWN_META: [&str; 5] =
     [progress::ADOPTED, checksum::NAME, progress::DIGEST, meta::FENCED, layout::NAME];

@@ -1,5 +1,8 @@
 //! Where the cluster's present [timeline](crate::backup::Timeline) branched from another, and when.
 //!
+//! A *timeline* is the series of backup objects of one cluster's history. A restore or a recovery
+//! begins a new one.
+//!
 //! ```text
 //!   meta  quorate.origin   the protocol buffer `Origin`
 //! ```
@@ -7,7 +10,8 @@
 //! A restore writes the row into the new member's store. A cluster that goes on with its log, as
 //! after a recovery, gets it from an entry that etcd and earlier releases apply without effect.
 //!
-//! Invariant: the row is no part of the digest, so members may lack it or differ in its times.
+//! Invariant: the row is left out of the digest, the hash by which members compare their states, so
+//! members may lack it or differ in its times.
 
 use prost::{Enumeration, Message};
 use quorate_proto::etcdserverpb::{InternalRaftRequest, Member};
@@ -20,7 +24,8 @@ use crate::storage::{Entry, EntryKind, StateRead, Write};
 /// The row's name. Not in etcd.
 pub const NAME: &str = "quorate.origin";
 
-/// An entry with an origin begins with its header, which has the name within so many bytes.
+/// An entry with an origin begins with its header, which contains the row's name within this many
+/// bytes.
 const HEAD_BYTES: usize = 32;
 
 /// The event with which a timeline began.
@@ -58,7 +63,7 @@ pub struct Origin {
     /// The ID of the timeline that it branched from; 0 for none.
     #[prost(fixed64, tag = "4")]
     pub parent: u64,
-    /// The revision of the parent at which it did.
+    /// The parent's revision at which this timeline branched off.
     #[prost(int64, tag = "5")]
     pub parent_revision: i64,
     /// Its own first revision.
@@ -115,7 +120,8 @@ impl Origin {
 
     /// Whether the entry begins such a timeline.
     pub(crate) fn raises_revision(entry: &Entry) -> bool {
-        // A start looks at each entry of its log, and nearly all can be told by their first bytes.
+        // A start looks at each entry of its log, and the first bytes suffice to rule out nearly
+        // all of them.
         let head = &entry.data[..entry.data.len().min(HEAD_BYTES)];
         if !head.windows(NAME.len()).any(|bytes| bytes == NAME.as_bytes()) {
             return false;

@@ -1,8 +1,9 @@
 //! Fields of an entry that etcd's request does not have. They are appended to a request that sets
-//! a member's attributes, which no client can make. etcd and 0.1.1 skip them.
+//! a member's attributes, which no client can make. etcd and Quorate 0.1.1 skip them.
 //!
-//! 0.1.1 reads the roster only as [text](super::extension). It has the same store layout, so a
-//! member can return to it at any time and replay its log. Entries therefore have both forms.
+//! Quorate 0.1.1 reads the roster (the members that are managed automatically) only as
+//! [text](super::extension). It has the same store layout, so a member can return to it at any time
+//! and replay its log. Entries therefore have both forms.
 
 use bytes::Bytes;
 use prost::Message;
@@ -11,12 +12,13 @@ use quorate_proto::etcdserverpb::InternalRaftRequest;
 use super::{extension, meta};
 use crate::member::{Limits, Roster};
 
-/// Number 10000 belongs to the indexes of grants.
+/// The appended fields. Field number 10000 is not free: `grant_indexes` uses it.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct OwnFields {
     #[prost(message, optional, tag = "10001")]
     pub(crate) roster: Option<Roster>,
-    /// Whether this founder has applied all entries by etcd's rules.
+    /// Whether the sender, one of the cluster's first members, has applied all entries by etcd's
+    /// rules.
     #[prost(bool, tag = "10002")]
     pub(crate) has_begun_beside_etcd: bool,
     #[prost(message, optional, tag = "10003")]
@@ -32,7 +34,7 @@ impl OwnFields {
         [request, &self.encode_to_vec()].concat().into()
     }
 
-    /// Reads them from the data of an entry, which has that request.
+    /// Reads the fields from an entry's `data`. `request` is the same data, already decoded.
     pub(crate) fn parse(request: &InternalRaftRequest, data: &[u8]) -> Self {
         if request.cluster_member_attr_set.is_none() {
             return Self::default();

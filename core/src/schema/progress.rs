@@ -1,5 +1,9 @@
 //! The applied position and configuration: rows of `meta` that batches update.
 //!
+//! The *digest* is a running hash over all applied writes, which members compare. A store is
+//! *adopted* if it was converted from an etcd member's. A member is *fenced* if its state is wrong
+//! or unreadable, and then serves nothing until it is repaired.
+//!
 //! See etcd v3.7.1 `server/storage/schema/cindex.go`, `confstate.go`
 
 use alloc::format;

@@ -1,4 +1,4 @@
-//! Values of the table `key`.
+//! Encodes and decodes *records*, the values of the table `key`: one `KeyValue` for each change.
 
 #[doc(hidden)]
 // Deprecated aliases.
@@ -48,7 +48,8 @@ pub(crate) fn undecodable(error: prost::DecodeError) -> StorageFault {
     StorageFault::new(format!("a record does not decode: {error}"))
 }
 
-/// Reads the key of a record and nothing else. Relies on records being canonical.
+/// Reads the key of a record and nothing else. Relies on the key being the first field of every
+/// record.
 pub fn load_key(record: &[u8]) -> Result<&[u8], StorageFault> {
     match record.strip_prefix(&[(KEY << 3 | 2) as u8]) {
         Some(mut rest) => take_key(&mut rest),

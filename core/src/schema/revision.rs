@@ -1,4 +1,5 @@
-//! Keys of the table `key`.
+//! The keys of the table `key`, which has one row for each change: the change's revision, and a
+//! mark for deletions.
 
 use alloc::format;
 
@@ -9,9 +10,9 @@ use crate::error::StorageFault;
 /// One change: its main revision, and its place within it. Ordered as history is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RevisionKey {
-    /// Rises by one with each mutation of the store; never negative at rest.
+    /// Rises by one with each mutation of the store; never negative in a stored row.
     pub main: i64,
-    /// Counts the changes of one mutation from 0; never negative at rest.
+    /// Counts the changes of one mutation from 0; never negative in a stored row.
     pub sub: i64,
 }
 
@@ -31,12 +32,12 @@ impl RevisionKey {
     /// Bytes of an encoded revision.
     pub const LEN: usize = 17;
 
-    /// Before all changes of a main revision.
+    /// The lowest key of a main revision: a lower bound for its changes.
     pub const fn first_of(main: i64) -> Self {
         Self { main, sub: 0 }
     }
 
-    /// After all changes of a main revision.
+    /// The highest key of a main revision: an upper bound for its changes.
     pub const fn last_of(main: i64) -> Self {
         Self { main, sub: i64::MAX }
     }
@@ -75,8 +76,8 @@ impl RowKey {
     /// Reads a row's key.
     pub fn parse(row: &[u8]) -> Result<Self, StorageFault> {
         let fault = || StorageFault::new(format!("not the key of a record: {row:02x?}"));
-        let (at, metadata) = row.split_at_checked(RevisionKey::LEN).ok_or_else(fault)?;
-        let is_tombstone = match metadata {
+        let (at, suffix) = row.split_at_checked(RevisionKey::LEN).ok_or_else(fault)?;
+        let is_tombstone = match suffix {
             [] => false,
             [TOMBSTONE] => true,
             _ => return Err(fault()),

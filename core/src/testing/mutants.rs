@@ -34,7 +34,8 @@ pub fn is_hit(mutant: usize) -> bool {
     SEEN[mutant].load(Relaxed) == HIT
 }
 
-fn pass(mutant: usize, is_different: bool) -> bool {
+/// Records that the mutant's code has run. Returns whether to use the mutated result.
+fn record_visit(mutant: usize, is_different: bool) -> bool {
     let seen = if is_different { HIT } else { REACHED };
     if SEEN[mutant].load(Relaxed) < seen {
         SEEN[mutant].store(seen, Relaxed);
@@ -42,32 +43,33 @@ fn pass(mutant: usize, is_different: bool) -> bool {
     is_different && IS_ON[mutant].load(Relaxed)
 }
 
-/// Whether a statement runs.
+/// Whether to run a statement that the mutant deletes.
 pub fn keep(mutant: usize) -> bool {
-    !pass(mutant, true)
+    !record_visit(mutant, true)
 }
 
-/// A condition that always has this value.
+/// Returns `condition`, which the mutant replaces with the constant `value`.
 pub fn force(mutant: usize, value: bool, condition: bool) -> bool {
-    if pass(mutant, condition != value) { value } else { condition }
+    if record_visit(mutant, condition != value) { value } else { condition }
 }
 
-/// A comparison with the other result for equal values: `<` for `<=`, for example.
+/// Compares `a` with `b`. The mutant inverts the result for equal values, so that `<=` becomes `<`,
+/// for example.
 pub fn compare<A, B>(mutant: usize, holds: fn(Ordering) -> bool, a: &A, b: &B) -> bool
 where
     A: PartialOrd<B> + ?Sized,
     B: ?Sized,
 {
-    a.partial_cmp(b).is_some_and(holds) != pass(mutant, a == b)
+    a.partial_cmp(b).is_some_and(holds) != record_visit(mutant, a == b)
 }
 
-/// A term of a sum or a difference that is zero.
+/// Returns a term of a sum or a difference, which the mutant replaces with zero.
 pub fn term<T: Default + PartialEq>(mutant: usize, term: T) -> T {
-    if pass(mutant, term != T::default()) { T::default() } else { term }
+    if record_visit(mutant, term != T::default()) { T::default() } else { term }
 }
 
-/// A `min` or `max` that ignores its argument.
+/// Applies `choose`, which is `min` or `max`. The mutant ignores `bound` and returns `value`.
 pub fn bound<T: Copy + PartialEq>(mutant: usize, choose: fn(T, T) -> T, value: T, bound: T) -> T {
     let bounded = choose(value, bound);
-    if pass(mutant, bounded != value) { value } else { bounded }
+    if record_visit(mutant, bounded != value) { value } else { bounded }
 }

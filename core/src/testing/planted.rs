@@ -4,7 +4,8 @@
 //! source, each as a branch on the macro `planted!` with its name. That copy is built with
 //! `--cfg planted`, and a process enables at most one bug. Other builds do not have this module.
 //!
-//! A run that never hits the branch of a bug is the same with and without that bug.
+//! A bug is identified by its *number*, which is the hash of its name. A *hit* is one evaluation of
+//! the bug's `planted!`. A run that never hits a bug is the same with and without that bug.
 //! [`count_all`] enables none, and counts the hits of each.
 
 use alloc::vec::Vec;
@@ -14,11 +15,12 @@ use core::sync::atomic::{AtomicU64, Ordering};
 static CHOSEN: AtomicU64 = AtomicU64::new(0);
 /// How often the enabled bug was hit.
 static HITS: AtomicU64 = AtomicU64::new(0);
-/// Stands for [`CHOSEN`] while all bugs are counted. No name has this number.
+/// The value of [`CHOSEN`] while the hits of all bugs are counted. No bug's name hashes to it.
 const COUNTING: u64 = 1;
 /// Maximum number of bugs that can be counted.
 const BUGS_MAX: usize = 512;
-/// Number and hits of each bug that was hit, in the order of their first hits.
+/// Pairs of a bug's number and its hit count, in the order of first hits. The number 0 marks a free
+/// pair.
 static COUNTS: [(AtomicU64, AtomicU64); BUGS_MAX] =
     [const { (AtomicU64::new(0), AtomicU64::new(0)) }; BUGS_MAX];
 
@@ -27,8 +29,9 @@ pub fn choose(name: &str) {
     CHOSEN.store(number(name), Ordering::Relaxed);
 }
 
-/// Whether the bug of this number is enabled. Each call that says so counts as one hit: a
-/// condition that makes the bug matter stands before `planted!`.
+/// Whether the bug of this number is enabled. Each call that returns true counts as one hit. So a
+/// bug that matters only under some condition is written `condition && planted!(..)`: in this
+/// order, it is hit only when the condition holds.
 #[must_use]
 pub fn is_chosen(number: u64) -> bool {
     let chosen = CHOSEN.load(Ordering::Relaxed);
@@ -46,30 +49,31 @@ pub fn count_all() {
 }
 
 fn count(number: u64) {
-    for (counted, times) in &COUNTS {
-        let taken = counted.compare_exchange(0, number, Ordering::Relaxed, Ordering::Relaxed);
-        if taken.is_ok() || taken == Err(number) {
-            times.fetch_add(1, Ordering::Relaxed);
+    for (bug_number, hit_count) in &COUNTS {
+        let claim = bug_number.compare_exchange(0, number, Ordering::Relaxed, Ordering::Relaxed);
+        if claim.is_ok() || claim == Err(number) {
+            hit_count.fetch_add(1, Ordering::Relaxed);
             return;
         }
     }
 }
 
-/// Returns number and hits of each bug that was hit since the last call.
+/// Returns the number and the hit count of each bug that was hit since the last call.
 pub fn take_counts() -> Vec<(u64, u64)> {
-    let take = |(counted, times): &(AtomicU64, AtomicU64)| {
-        (counted.swap(0, Ordering::Relaxed), times.swap(0, Ordering::Relaxed))
+    let take = |(bug_number, hit_count): &(AtomicU64, AtomicU64)| {
+        (bug_number.swap(0, Ordering::Relaxed), hit_count.swap(0, Ordering::Relaxed))
     };
     COUNTS.iter().map(take).filter(|(number, _)| *number != 0).collect()
 }
 
-/// How often the enabled bug was hit: never, if the simulator does not generate what it needs.
+/// The hit count of the enabled bug. 0 means that no run has reached the situation in which the bug
+/// matters.
 #[must_use]
 pub fn struck() -> u64 {
     HITS.load(Ordering::Relaxed)
 }
 
-/// A name's number (FNV-1a).
+/// The number that identifies the bug of this name: the name's 64-bit FNV-1a hash.
 #[must_use]
 pub const fn number(name: &str) -> u64 {
     let bytes = name.as_bytes();

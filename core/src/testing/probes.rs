@@ -1,5 +1,5 @@
-//! Places that simulator runs must reach: if many seeds never reach one, they test less than it
-//! seems.
+//! Probes: places in the code whose visits are counted. If many simulated runs never reach a probe,
+//! the simulator does not test that case.
 //!
 //! ```text
 //!   probe!("leader deposed with a read waiting");    counts, in a build with `--cfg probes`
@@ -10,7 +10,7 @@
 #[cfg(probes)]
 use core::sync::atomic::{AtomicU64, Ordering};
 
-/// Every place, by name.
+/// The names of all probes.
 pub const PROBES: [&str; 28] = [
     "leader deposed with a read waiting",
     "leadership transferred for a stalled disk",
@@ -69,7 +69,7 @@ const fn is_same(a: &[u8], b: &[u8]) -> bool {
 #[cfg(probes)]
 static HITS: [AtomicU64; PROBES.len()] = [const { AtomicU64::new(0) }; PROBES.len()];
 
-/// Counts one visit to the place of this number.
+/// Counts one visit to the probe with this index in `PROBES`.
 #[cfg(probes)]
 pub fn hit(place: usize) {
     HITS[place].fetch_add(1, Ordering::Relaxed);

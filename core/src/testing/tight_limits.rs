@@ -5,8 +5,9 @@
 //!                                                        '-- as it is, or tiny if tightened
 //! ```
 //!
-//! A queue of 128 frames is full in one seed of a million, a queue of 2 in every second one. No
-//! guarantee to clients may depend on such a limit, so every oracle stays on.
+//! A queue of 128 watch responses (*frames*) is full in one simulated run of a million, a queue of
+//! 2 in every second run. No guarantee to clients may depend on such a limit, so the simulator
+//! keeps all its checks on.
 //!
 //! Deliberately absent: limits that clients see, such as the request size, because they are part of
 //! the guarantees.
@@ -18,14 +19,14 @@ pub enum TightLimit {
     StreamFrames,
     /// Bytes of those frames.
     StreamBytes,
-    /// Revisions the watch hub keeps in memory.
+    /// Recent revisions that are kept in memory for watchers.
     RecentRevisions,
     /// Records read in a catch-up step, and keys read for an answer while its entry is applied.
     CatchUp,
-    /// Slices of history cached for other watchers.
+    /// Runs of revisions that were read for one watcher and are cached for others.
     Windows,
-    /// Keys in a compaction slice, and records whose key metadata shares a row. Also the seconds
-    /// between two checks of compaction by revisions.
+    /// Keys in one step of a compaction, and records whose key metadata shares a row. Also the
+    /// seconds between two checks of compaction by revisions.
     CompactedKeys,
     /// Leases revoked in one pass.
     Revokes,
@@ -37,7 +38,7 @@ pub enum TightLimit {
     AppendsInFlight,
     /// Bytes of committed entries handed out to be applied.
     ApplyBytes,
-    /// Number of those entries.
+    /// Number of committed entries handed out to be applied.
     ApplyGap,
     /// Requests that wait for their entries.
     PendingRequests,

@@ -6,10 +6,12 @@
 //!                   many keys, or large     a view is kept; the shell reads from it afterwards
 //! ```
 //!
-//! So applying an entry takes equally long on all members, whatever its client wants to read, and
-//! no answer delays the entries behind it.
+//! A *view* is an immutable snapshot of the store, and the *shell* is the program around the core
+//! that does the I/O. In this way, applying an entry takes equally long on all members, whatever
+//! its client wants to read, and no answer delays the entries behind it.
 //!
-//! Invariant: these reads decide nothing. Everything that can refuse a request is checked before.
+//! Invariant: these reads never affect the outcome of a request. Everything that can refuse it is
+//! checked before them.
 
 use alloc::boxed::Box;
 use alloc::vec::{IntoIter, Vec};
@@ -127,8 +129,8 @@ fn is_quick(view: &KvView, request: &pb::RangeRequest) -> bool {
 }
 
 impl DeferredAnswer {
-    /// Makes the deferred reads, as long as a client waits and there is room. The request is
-    /// applied already, so a refusal here concerns the answer alone.
+    /// Makes the deferred reads, as long as a client waits and they fit into `bytes_max`. The
+    /// request is applied already, so a refusal here concerns the answer alone.
     pub fn complete(
         self,
         bytes_max: usize,

@@ -73,8 +73,9 @@ fn check_key(key: &Bytes) -> Result<(), Refusal> {
     if key.is_empty() { Err(Refusal::EmptyKey) } else { Ok(()) }
 }
 
-/// Subtracts each level's largest list from the budget for the levels nested in it; lists of the
-/// same level do not add up.
+/// Checks the size and depth of a transaction, and each operation. As in etcd, the size of one
+/// level is the length of its longest list (comparisons, success or failure). That size is
+/// subtracted from the budget for the transactions nested in it.
 fn check_shape(request: &pb::TxnRequest, ops_max: usize, depth_max: usize) -> Result<(), Refusal> {
     let size = request.compare.len().max(request.success.len()).max(request.failure.len());
     let ops_left = ops_max.checked_sub(size).ok_or(Refusal::TooManyOps)?;

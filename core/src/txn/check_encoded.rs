@@ -69,7 +69,8 @@ impl OperationCounter {
 /// The message that contains a transaction's fields.
 enum EncodedTxn<'a> {
     Outermost(&'a [u8]),
-    /// An operation, which may contain the transaction in several parts: decoding merges them.
+    /// A `RequestOp`. Its field `request_txn` may occur several times, and protobuf decoding merges
+    /// the occurrences into one transaction.
     Nested(&'a [u8]),
 }
 

@@ -1,4 +1,4 @@
-//! Conditions of a transaction.
+//! Evaluates the conditions of a transaction against a view: an immutable snapshot of the store.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -52,11 +52,11 @@ fn choose_into(
 pub(crate) fn holds(view: &KvView, compare: &pb::Compare) -> Result<bool, StorageFault> {
     let target = CompareTarget::try_from(compare.target).ok();
     let needs_record = matches!(target, Some(CompareTarget::Value | CompareTarget::Lease));
-    let mut is_any = false;
+    let mut has_keys = false;
     let mut fault = None;
     let keys = KeyRange::parse(&compare.key, &compare.range_end);
     let flow = view.visit(&keys, &mut |key, version| {
-        is_any = true;
+        has_keys = true;
         let kv = match needs_record {
             true => Listing::of(view, &keys).load(key, &version),
             false => Ok(KeyValue {
@@ -77,14 +77,15 @@ pub(crate) fn holds(view: &KvView, compare: &pb::Compare) -> Result<bool, Storag
     });
     match fault {
         Some(fault) => Err(fault),
-        None if is_any => Ok(flow.is_continue()),
+        None if has_keys => Ok(flow.is_continue()),
         None if target == Some(CompareTarget::Value) => Ok(false),
         None => Ok(holds_for(compare, target, &KeyValue::default())),
     }
 }
 
-/// A value of another type than the target compares as zero, an unknown target as equal; an unknown
-/// relation always holds.
+/// Evaluates a condition for one key. Malformed conditions are not refused: an operand whose type
+/// does not match the target counts as zero or empty, an unknown target compares as equal, and an
+/// unknown operator always holds.
 fn holds_for(compare: &pb::Compare, target: Option<CompareTarget>, kv: &KeyValue) -> bool {
     let number = match (target, &compare.target_union) {
         (Some(CompareTarget::Version), Some(TargetUnion::Version(number)))

@@ -75,8 +75,8 @@ pub fn apply_txn(
     let mut precheck =
         Precheck { view: writer.now(), leases, reuses_previous: false, deletes: false };
     precheck.check(request, &mut path.iter())?;
-    // A savepoint shares the index, so each write then copies nodes. Most transactions cannot fail
-    // after their check, and need none.
+    // A savepoint shares the copy-on-write key index, so each later write must copy nodes. Most
+    // transactions cannot fail after their check, and need none.
     let savepoint = precheck.may_fail_halfway().then(|| writer.savepoint());
     let mut response = match execute(writer, request, &mut path.iter(), reads) {
         Ok(response) => response,

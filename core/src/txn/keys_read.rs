@@ -1,7 +1,9 @@
-//! Estimates how many keys a request reads, from a view, before the request enters the log.
+//! Estimates how many keys a request reads, from a view (a snapshot of the store), before the
+//! request enters the log.
 //!
-//! Every member evaluates the conditions while it applies the entry, so keys whose records they
-//! need count several times.
+//! Every member evaluates the conditions while it applies the entry, so a key whose value or lease
+//! is compared counts `RECORD_COST` times: its record must be read, while other comparisons need
+//! only the key index in memory.
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::CompareTarget;
@@ -13,7 +15,8 @@ use crate::mvcc::KvView;
 /// Index keys that can be visited in the time it takes to read one record.
 const RECORD_COST: u64 = 16;
 
-/// Keys that a transaction compares and answers with, in the branches that read more.
+/// The keys that a transaction compares or returns. Of its two branches, the one that reads more
+/// counts.
 pub(crate) fn keys_read_by_txn(view: &KvView, txn: &pb::TxnRequest) -> u64 {
     let compared = txn.compare.iter().map(|compare| keys_compared(view, compare));
     let branch = |ops: &[pb::RequestOp]| sum(ops.iter().map(|op| keys_read_by_op(view, op)));

@@ -1,8 +1,9 @@
 //! Requests on keys: checked before they are proposed, executed when they are applied.
 //!
-//! [`check_txn`] and its like check a request by itself, without looking at the store: what they
-//! refuse is never proposed. [`apply_put`], [`apply_delete_range`] and [`apply_txn`] execute a
-//! request on one mutation of the store; [`read_range`] and [`read_txn`] answer from a view.
+//! [`check_txn`] and the other `check_` functions check a request by itself, without looking at the
+//! store: what they refuse is never proposed. [`apply_put`], [`apply_delete_range`] and
+//! [`apply_txn`] execute a request on one mutation of the store; [`read_range`] and [`read_txn`]
+//! answer from a *view*, an immutable snapshot of the store.
 //!
 //! A transaction, worked through on a store at revision 7 where `a` was last changed at 5:
 //!

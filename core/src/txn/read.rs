@@ -13,12 +13,12 @@ use crate::history::ReadError;
 use crate::mvcc::{Hold, KvView};
 
 /// Progress of a read-only transaction. Other requests run between its steps, which all read the
-/// same view.
+/// same view: an immutable snapshot of the store.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadTxn {
     /// The branch taken, once it is known.
     succeeded: Option<bool>,
-    /// The next comparison, then the next operation of the branch.
+    /// The position of the next comparison or, once the branch is known, of its next operation.
     next: usize,
 }
 
@@ -35,8 +35,8 @@ pub enum ReadStep {
 
 impl ReadTxn {
     /// Takes the next step of `request`, as long as `hold` allows the memory it needs. A refused
-    /// step may be repeated. A transaction that does more than read is refused like an unset
-    /// operation.
+    /// step may be repeated. A transaction that does more than read is refused with `KeyNotFound`,
+    /// like one with an empty operation.
     pub fn step(
         &mut self,
         view: &KvView,
@@ -46,8 +46,8 @@ impl ReadTxn {
         let Some(succeeded) = self.succeeded else {
             match request.compare.get(self.next) {
                 Some(compare) if holds(view, compare)? => self.next += 1,
-                failed => {
-                    let succeeded = failed.is_none();
+                failed_compare => {
+                    let succeeded = failed_compare.is_none();
                     check_ranges(view, branch(request, succeeded))?;
                     *self = Self { succeeded: Some(succeeded), next: 0 };
                 }

@@ -17,8 +17,8 @@ use crate::output::Response;
 /// TTLs of granted leases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeaseTtls {
-    /// Leases of at most 1, 2, 4 and so on up to 2^23 seconds, and at last those of more. Each
-    /// lease is counted once.
+    /// Histogram buckets for TTLs of at most 1, 2, 4 and so on up to 2^23 seconds. The last bucket
+    /// counts longer TTLs. Each lease is counted once.
     pub buckets: [u64; 25],
     /// Sum of all TTLs in seconds.
     pub seconds: u64,
@@ -60,7 +60,7 @@ pub struct Counters {
     pub leases_expired: u64,
     /// Records removed by compactions.
     pub rows_compacted: u64,
-    /// Read barriers that had to be asked for again.
+    /// Read barriers (ReadIndex requests) that had to be sent again.
     pub barriers_slow: u64,
     /// Reads refused because their barrier was lost or late.
     pub barriers_failed: u64,

@@ -1,7 +1,7 @@
 //! The three kinds of error, which never mix.
 //!
-//! - [`Refusal`]: an answer to a client. Closed: one variant for each error clients can get. Only
-//!   the shell's `grpc/status.rs` knows codes and texts.
+//! - [`Refusal`]: an answer to a client. It has one variant for each error that clients can get.
+//!   Only the server's `grpc/status.rs` knows codes and texts.
 //! - [`Misbehaviour`]: an invalid message from a peer. Counted and dropped.
 //! - [`StorageFault`]: storage or an invariant is broken. The process ends.
 //!
@@ -200,7 +200,8 @@ impl fmt::Display for Misbehaviour {
     }
 }
 
-/// Begins the text of a fault of the system. A field for it would break released programs.
+/// The prefix that marks the text of a fault of the operating system. A new field in `StorageFault`
+/// would break programs that were written for earlier releases.
 const OF_SYSTEM: &str = "error of the operating system: ";
 
 /// Storage failed, or its content is invalid. The member cannot go on from it.

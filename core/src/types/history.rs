@@ -18,7 +18,7 @@ pub struct Changes {
     pub events: Arc<[mvccpb::Event]>,
 }
 
-/// The history that watchers read: implemented by the key store's view.
+/// The history that watchers read: implemented by `KvView`, an immutable snapshot of the store.
 pub trait History {
     /// The newest revision.
     fn revision(&self) -> Revision;
@@ -36,9 +36,10 @@ pub trait History {
         visit: &mut dyn FnMut(Revision, mvccpb::Event),
     ) -> Result<Revision, ReadError>;
 
-    /// Like [`changes`](Self::changes), but reads only the records of these keys, so that quiet
-    /// ones cost nothing however much else happened. Also returns the cost, in records of a scan.
-    /// `None`, without a visit, if the keys change so often that a scan is better.
+    /// Like [`changes`](Self::changes), but reads only the records of these keys, so that changes
+    /// to other keys cost nothing. Also returns the cost, as the number of records that a scan
+    /// would read with the same effort. `None`, without a visit, if the keys change so often that a
+    /// scan is better.
     fn sparse_changes(
         &self,
         _span: Span,
@@ -61,7 +62,7 @@ pub struct Span {
     pub until: Revision,
     /// Records to read before stopping; a revision is never split.
     pub records_max: usize,
-    /// Bytes of records to read; likewise.
+    /// Bytes of records to read before stopping; a revision is never split.
     pub bytes_max: usize,
 }
 

@@ -1,4 +1,6 @@
 //! Ids and positions: one newtype per kind of number, so that no two are ever confused.
+//!
+//! The *shell* is the program around the core that does the I/O.
 
 use core::fmt;
 
@@ -48,7 +50,8 @@ number!(
     StreamId(u64)
 );
 number!(
-    /// A request in flight between the shell and the core; the shell picks it.
+    /// Identifies a request in flight between the shell and the core; the shell picks it. It is
+    /// unrelated to auth tokens.
     Token(u64)
 );
 number!(
@@ -57,7 +60,7 @@ number!(
     RequestId(u64)
 );
 number!(
-    /// The id of a read barrier, never used twice.
+    /// The id of a read barrier (a ReadIndex request), never used twice.
     BarrierId(u64)
 );
 
@@ -94,7 +97,8 @@ macro_rules! hex {
 hex!(MemberId);
 hex!(ClusterId);
 
-/// Low bits of a request's id, a counter; the bits above come from its member's id.
+/// The number of low bits of a request's id that are a counter. The bits above them are the low
+/// bits of its member's id.
 pub(crate) const REQUEST_SUFFIX_BITS: u32 = 48;
 
 impl RequestId {

@@ -43,9 +43,10 @@ pub enum Memory {
     Out,
 }
 
-/// Calls that go through the core's loop. Reads of keys do not: they run against a view.
+/// Calls that go through the core's loop. Reads of keys do not: they run against a view, an
+/// immutable snapshot of the member.
 ///
-/// The list is that of etcd v3.7, and closed. Any other call is a
+/// The variants are the calls of etcd v3.7, and none will be added. Any other call is a
 /// [`StateInput`](crate::member::StateInput) of its own.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {

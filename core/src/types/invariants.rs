@@ -1,8 +1,9 @@
 //! The two kinds of invariants, and the cost of checking them.
 //!
-//! A structure that keeps two things in step has a method `check_invariants`, which panics if they
-//! disagree. The simulator and tests call those of each state machine after every drain. A server
-//! calls none, so its program does not contain them.
+//! A structure that keeps two things consistent has a method `check_invariants`, which panics if
+//! they disagree. The simulator and tests call those of each state machine after every *drain*,
+//! which is when all its waiting outputs have been taken. A server calls none, so its program does
+//! not contain them.
 //!
 //! A method `check_batch` runs in every build, before a batch for the log or the store is emitted.
 //! It visits only that batch, and its fault halts the member. No input and no stored data may be
@@ -36,8 +37,8 @@ pub(crate) fn broken(what: impl Display) -> StorageFault {
 /// A check of at most this many items runs after every step.
 const ITEMS_PER_STEP: u64 = 8;
 
-/// Whether a check that visits this many items runs at this instant. Checks of large structures
-/// run so much more seldom that every check has the same average cost.
+/// Whether a check that visits this many items runs at this instant. A larger check runs with the
+/// probability `ITEMS_PER_STEP / items`, so that all checks have the same average cost.
 pub(crate) fn is_affordable(items: usize, now: Time) -> bool {
     let items = items as u64;
     items <= ITEMS_PER_STEP || sample_below(items, mix(now.0)) < ITEMS_PER_STEP

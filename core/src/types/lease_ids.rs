@@ -1,4 +1,5 @@
-//! The IDs of all leases, in a form that views share.
+//! The IDs of all leases, as a copy-on-write set, so that snapshots of the member's state (views)
+//! can share it.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -9,7 +10,8 @@ use crate::rng::mix;
 
 const SHARDS: usize = 64;
 
-/// A clone is one reference. A change after it copies only one sorted shard.
+/// Sorted lists of IDs, sharded by hash. Cloning is O(1), and a change to a shared set copies the
+/// IDs of only one shard.
 #[derive(Clone, Default)]
 pub(crate) struct LeaseIds(Arc<Vec<Arc<Vec<LeaseId>>>>);
 

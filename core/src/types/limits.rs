@@ -1,4 +1,7 @@
 //! Fixed limits: every queue and every step of work has one.
+//!
+//! A *frame* is one response on a watch stream. A *slice* is a bounded part of a long task: the
+//! revisions read at once for a watcher that catches up, or the keys compacted at once.
 
 /// Requests waiting for their entries to be applied; more are refused.
 pub const PENDING_REQUESTS_MAX: usize = 65_536;
@@ -11,7 +14,7 @@ pub const TRANSFERS_WAITING_MAX: usize = 64;
 /// Bytes of this member's proposals kept until they are applied, to be proposed again if their
 /// leader dies. Beyond it they are proposed once, and refused while there is no leader.
 pub const PENDING_BYTES_MAX: u64 = 32 << 20;
-/// Reads waiting for barriers; more are refused.
+/// Linearizable reads waiting for a read index; more are refused.
 pub const PENDING_READS_MAX: usize = 262_144;
 /// Committed entries not yet applied at which proposals are refused.
 pub const APPLY_GAP_MAX: u64 = 5_000;
@@ -30,7 +33,7 @@ pub const STREAM_BYTES_MAX: usize = 512 << 10;
 /// Bytes of a watch stream's requests that queue while its client reads no frames: about 25,000
 /// watch requests. One more ends the stream.
 pub const STREAM_MESSAGES_BYTES_MAX: usize = 4 << 20;
-/// Newest revisions the watch hub keeps in memory for watchers that wait for credit.
+/// Newest revisions kept in memory for watchers that wait for flow control.
 pub const RECENT_REVISIONS_MAX: usize = 1_000;
 /// Bytes of keys and values in those revisions.
 pub const RECENT_BYTES_MAX: usize = 4 << 20;
@@ -61,7 +64,8 @@ pub const ANSWER_BYTES_AT_ONCE_MAX: usize = 32 << 10;
 pub const ANSWER_BYTES_MAX: usize = 1 << 30;
 /// Bytes of neighbouring keys that are encoded and cached as one unit.
 pub const CACHED_BYTES_MAX: usize = 128 << 10;
-/// Records whose key metadata shares a row: a slice of a compaction rewrites whole rows.
+/// Records whose key metadata (the record without its value) shares a row: a slice of a compaction
+/// rewrites whole rows.
 pub const KEY_METADATA_RECORDS_MAX: usize = 1_024;
 /// Bytes of key metadata in such a row.
 pub const KEY_METADATA_BYTES_MAX: usize = 64 << 10;
@@ -86,8 +90,8 @@ pub const CHECKPOINTS_PER_ENTRY_MAX: usize = 1_000;
 pub(crate) const NAME_BYTES_MAX: usize = 32_768;
 /// Bytes of a row's key that the store can hold.
 pub(crate) const ROW_KEY_BYTES_MAX: usize = 65_535;
-/// Bytes of an entry or of a row's value. Each must fit into a message between members, of 512 MiB,
-/// with smaller ones; snapshots and the store hold more.
+/// Bytes of an entry or of a row's value. Each must fit, together with smaller ones, into a message
+/// between members, which has at most 512 MiB. Snapshots and the store could hold larger ones.
 pub(crate) const VALUE_BYTES_MAX: usize = 510 << 20;
 /// Largest TTL of a lease in seconds.
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;

@@ -1,4 +1,7 @@
 //! The interface of the core's state machines.
+//!
+//! The *shell* is the program that drives a state machine and does its I/O. To *drain* a state
+//! machine is to call `poll_output` until it returns `None`.
 
 use crate::time::{Time, Wake};
 

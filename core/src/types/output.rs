@@ -24,17 +24,17 @@ pub struct Persist {
     /// Entries to append; one whose index the log already has replaces it and all after it.
     pub entries: Vec<Entry>,
     /// A received snapshot with this metadata replaces the store's content first; the log then
-    /// starts over behind it.
+    /// restarts after the snapshot's index.
     pub snapshot: Option<SnapshotMetadata>,
 }
 
 /// Rows to write atomically; the applied index is among them.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Batch {
-    /// Number of snapshots installed before it in this run. The store drops batches of earlier
-    /// epochs: they belong to replaced content.
+    /// Number of snapshots that were installed between the member's start and this batch. The store
+    /// drops batches of earlier epochs: they belong to replaced content.
     pub epoch: u64,
-    /// Ascending within this run. Several batches may have the same applied index.
+    /// Ascends from the member's start on. Several batches may have the same applied index.
     pub number: u64,
     /// The applied index once it is written.
     pub index: LogIndex,
@@ -81,7 +81,7 @@ pub enum Response {
     MemberUpdate(pb::MemberUpdateResponse),
     /// `Cluster.MemberPromote`
     MemberPromote(pb::MemberPromoteResponse),
-    /// A write whose answer includes large reads: complete once the shell has made them.
+    /// A write whose answer includes large reads: the caller must make them, with `complete`.
     Deferred(Box<DeferredAnswer>),
 }
 

@@ -10,11 +10,11 @@ pub use quorate_proto::raftpb;
 /// A message's class. Each has its own ordered stream: urgent messages never wait for bulky ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
-    /// Votes, heartbeats, their answers, read barriers, leadership transfer.
+    /// Votes, heartbeats, their answers, ReadIndex messages, leadership transfer.
     Urgent,
     /// Appends, their answers, forwarded proposals.
     Bulk,
-    /// Announcements of a snapshot; the shell streams the snapshot with them.
+    /// Announcements of a snapshot; the transport streams the snapshot with them.
     Snapshot,
 }
 
@@ -38,8 +38,9 @@ impl Class {
     }
 }
 
-/// Whether a message is as good when it arrives late: it belongs to one term or one question, and
-/// nothing newer replaces it. All others report a current state, which raft sends anew.
+/// Whether a message is still useful if it is delivered late, because it belongs to one term or one
+/// question and no newer message replaces it. All other messages report a current state, which raft
+/// sends anew.
 pub fn stays_valid(message: &Message) -> bool {
     match message {
         Message::Ask(_) | Message::ChangeRequest(_) => true,

@@ -13,7 +13,8 @@ pub enum Domain {
     Lease = 2,
     /// Spread of progress notifications over watch streams.
     Watch = 3,
-    /// Reserved for shells and simulators, which add their own numbers to it.
+    /// Reserved for programs outside the core, such as the simulator. They number their own domains
+    /// from this one up.
     Shell = 1 << 32,
 }
 

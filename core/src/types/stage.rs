@@ -6,7 +6,7 @@
 /// A stage of a request, between its arrival and its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// Bytes become a message; nothing is checked here. (shell)
+    /// Bytes become a message; nothing is checked here. (the server, outside the core)
     Receive,
     /// Shape, size, quota and back-pressure are checked, and permissions if no entry changes keys
     /// or users. (`requests/`)
@@ -26,8 +26,8 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// All stages in order. A read goes from `Admit` to `Respond` with a read barrier in place of
-    /// the stages between.
+    /// All stages in order. A read goes from `Admit` to `Respond` with a read barrier (Raft's
+    /// ReadIndex) in place of the stages between.
     pub const ALL: [Self; 8] = [
         Self::Receive,
         Self::Admit,

@@ -23,7 +23,8 @@ use crate::{member, released};
 #[derive(Clone)]
 pub struct View {
     pub(crate) content: Arc<Content>,
-    /// A copy of the fact, because the released `history` is a `const fn`.
+    /// A copy of `Facts::history`. The accessor of earlier releases is a `const fn`, which cannot
+    /// read through an `Arc`.
     pub(crate) released_history: HistoryId,
 }
 
@@ -52,7 +53,7 @@ impl View {
         &self.content.kv
     }
 
-    /// Everything else.
+    /// The member's status besides keys: leader, members, sizes, alarms.
     pub fn facts(&self) -> &Arc<member::Facts> {
         &self.content.facts
     }

@@ -1,4 +1,6 @@
 //! Announcements to all members: this member's attributes, the cluster's version.
+//!
+//! An *announcement* is a proposal that is repeated until this member has applied it.
 
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
@@ -14,9 +16,10 @@ pub const CLUSTER_VERSION: &str = "3.7.0";
 /// Time before an announcement is repeated.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// When to check next for something to announce; never, if everything is known.
+/// Schedules the checks for something to announce, and the retries.
 #[derive(Debug)]
 pub(crate) struct Announcer {
+    /// The time of the next check; `None` if there is nothing to announce.
     next_at: Option<Time>,
     /// The last announcement, and when it was made.
     made: Option<(Time, InternalRaftRequest)>,
@@ -33,30 +36,32 @@ impl Announcer {
         self.next_at.is_some_and(|at| at <= now)
     }
 
-    /// Returns `due`, unless it was announced a moment ago and is still on its way.
+    /// Takes the announcement that is needed now, if any, and returns it to be proposed. Returns
+    /// `None` if the same one was proposed less than `RETRY` ago.
     pub(crate) fn poll(
         &mut self,
         now: Time,
-        due: Option<InternalRaftRequest>,
+        needed: Option<InternalRaftRequest>,
     ) -> Option<InternalRaftRequest> {
         let is_same = |(at, made): &(Time, InternalRaftRequest)| {
-            now < *at + RETRY && Some(made) == due.as_ref()
+            now < *at + RETRY && Some(made) == needed.as_ref()
         };
         if let Some((at, _)) = self.made.as_ref().filter(|made| is_same(made)) {
             self.next_at = Some(*at + RETRY);
             return None;
         }
-        self.made = due.clone().map(|due| (now, due));
-        self.next_at = due.is_some().then(|| now + RETRY);
-        due
+        self.made = needed.clone().map(|needed| (now, needed));
+        self.next_at = needed.is_some().then(|| now + RETRY);
+        needed
     }
 
-    /// Checks anew under a new leader: an announcement on its way may be lost.
+    /// Makes a check due at once under a new leader, because a proposal in flight may be lost.
     pub(crate) fn on_leader(&mut self) {
         *self = Self::new();
     }
 
-    /// Checks anew after facts changed: one announcement may have arrived, the next be due.
+    /// Makes a check due at once after the member's status has changed: one announcement may have
+    /// been applied, and the next one may be needed.
     pub(crate) fn on_facts(&mut self) {
         self.next_at = Some(Time::ZERO);
     }
@@ -65,10 +70,10 @@ impl Announcer {
         self.next_at.map(|at| Wake { at, timer: "announcement" })
     }
 
-    /// `due` is what this member owes its leader; nothing if it knows no leader.
-    pub(crate) fn check_invariants(&self, timer: Timer, due: Option<&InternalRaftRequest>) {
+    /// The last argument is the announcement that is needed now; `None` if no leader is known.
+    pub(crate) fn check_invariants(&self, timer: Timer, needed: Option<&InternalRaftRequest>) {
         let made = self.made.as_ref().map(|(_, made)| made);
-        assert_eq!(made, due, "the announcement in flight is not the one that is due");
+        assert_eq!(made, needed, "the announcement in flight is not the one that is due");
         if let Some((at, _)) = self.made {
             assert_eq!(self.next_at, Some(at + RETRY), "an announcement has no retry in time");
             timer.check_interval("the retry of an announcement", at + RETRY, RETRY);
@@ -76,10 +81,10 @@ impl Announcer {
     }
 }
 
-/// Returns this member's attributes, if they are not published yet. Others assume that a published
-/// member has acknowledged entries. So it waits until it has applied its own addition and an entry
-/// of a leader: `applied` is the term of the last one, and only a cluster's first entries have
-/// term 1.
+/// Returns this member's attributes, if they are not published yet. Other members assume that a
+/// published member has acknowledged entries. So this member waits until it has applied its own
+/// addition and an entry written by a leader. `applied` is the term of the last applied entry, and
+/// only a cluster's bootstrap entries have term 1.
 pub(crate) fn attributes_due(
     config: &Config,
     members: &Members,

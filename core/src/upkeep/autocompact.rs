@@ -27,10 +27,10 @@ const SAMPLES_PER_INTERVAL: u32 = 10;
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Longest time between two compactions in periodic mode.
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
-/// Time after which a requested compaction counts as failed. A slow log must not get one more at
-/// each check.
+/// Time after which a requested compaction counts as failed. Without this wait, every check would
+/// propose another compaction while the log is slow.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Most samples kept: those of 30 days.
+/// The most samples that are kept: 30 days at one sample every 6 minutes.
 const SAMPLES_MAX: u128 = 7_200;
 
 /// Requests automatic compactions. A failed one is repeated at the first check after its timeout.
@@ -123,9 +123,9 @@ impl AutoCompactor {
         let interval = if self.has_compacted { age.min(INTERVAL_MAX) } else { age };
         let oldest =
             self.samples.front().copied().filter(|_| now.since(self.compacted_at) >= interval);
-        let kept = (age.as_nanos() / self.check_interval().as_nanos() + 1).min(SAMPLES_MAX);
+        let samples_kept = (age.as_nanos() / self.check_interval().as_nanos() + 1).min(SAMPLES_MAX);
         self.samples.push_back(revision);
-        while self.samples.len() as u128 > kept {
+        while self.samples.len() as u128 > samples_kept {
             self.samples.pop_front();
         }
         oldest

@@ -7,9 +7,10 @@
 //!   two of three voters agree at 1999 or later: member 3 is wrong, and is told so
 //! ```
 //!
-//! Digests are chained over what entries write: members that agree once agreed always before, and
-//! members that differ once differ for ever. So they need not be compared at one entry. Only a
-//! leader that is wrong itself needs two other members' digests of one entry.
+//! A *digest* is a running hash over everything that entries have written. Members that agree at
+//! one entry also agreed at all earlier ones, and members that differ at one entry differ at all
+//! later ones. So the leader may compare each member at a different entry. Only to find out that it
+//! is wrong itself does the leader need other members' digests of the same entry.
 //!
 //! Invariants
 //! - No member is called wrong unless a majority of the voters is known to agree.
@@ -74,8 +75,8 @@ impl DigestHistory {
         find(&self.recent).or_else(|| find(&self.samples))
     }
 
-    /// Returns the digests to report, oldest first. A leader that is far ahead still has the
-    /// samples among them.
+    /// Returns the digests to report, oldest first. Some are at multiples of `SAMPLE_EVERY`, which
+    /// even a leader that is far ahead can still compare.
     pub(crate) fn newest(&self) -> impl Iterator<Item = DigestAt> {
         let last = self.recent.back().map_or(0, |(index, _)| index.get());
         let mut indexes = Vec::from(REPORTED_STEPS.map(|step| LogIndex(last - last % step)));

@@ -5,7 +5,8 @@
 //!
 //! - [`autocompact`]: compaction by age or by number of revisions.
 //! - Leases expire in the lessor's own queue; `state/own_proposals.rs` proposes their revokes.
-//! - [`announce`]: facts that all members must know, repeated until they do.
+//! - [`announce`]: a member's attributes and the cluster's version, proposed again until they are
+//!   applied.
 //! - [`compare`]: whether all members' states are equal.
 //! - [`version`]: the cluster's version.
 //!

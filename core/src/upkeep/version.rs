@@ -10,7 +10,7 @@
 use crate::member::ApplyRules;
 use crate::membership::MinorVersion;
 
-/// The leader's knowledge.
+/// What the leader knows about versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Versions {
     /// The cluster's version, if it was decided.
@@ -39,15 +39,15 @@ impl Versions {
     }
 }
 
-/// Returns the rules that should replace the `current` ones, if any. `lowest` are the newest that
-/// all members of Quorate know, if all have reported.
+/// Returns the rules for applying entries that should replace the `current` ones, if any. `lowest`
+/// is the newest set of rules that all Quorate members know; `None` until all have reported.
 pub(crate) fn decide_rules(
     current: ApplyRules,
     lowest: Option<ApplyRules>,
     has_etcd_members: bool,
 ) -> Option<ApplyRules> {
-    let most = if has_etcd_members { ApplyRules::Etcd } else { ApplyRules::NEWEST };
-    let rules = lowest.unwrap_or(current).max(current).min(most);
+    let newest_allowed = if has_etcd_members { ApplyRules::Etcd } else { ApplyRules::NEWEST };
+    let rules = lowest.unwrap_or(current).max(current).min(newest_allowed);
     (rules != current).then_some(rules)
 }
 

@@ -10,7 +10,7 @@ use super::PREFIX_BYTES_MAX;
 use super::network::Network;
 use crate::member::{Facts, Limits};
 
-/// Each call is compared with each limit.
+/// The most limits in a cluster. It is small because each call is compared with each limit.
 const LIMITS_MAX: usize = 128;
 const NAME_BYTES_MAX: usize = 64;
 
@@ -32,11 +32,11 @@ impl Limits {
         &self.list
     }
 
-    /// Returns the limits to propose, or `None` if the change is in force. `unaware` names the
-    /// members that are known to run etcd or a release without limits.
+    /// Returns the limits to propose, or `None` if the change is already in force. `unaware` names
+    /// the members that are known to run etcd or a release without limits.
     ///
     /// # Errors
-    /// The change is invalid or cannot hold. The text is for the operator.
+    /// The change is invalid, or some members would not enforce it. The text is for the operator.
     pub fn changed(&self, change: &Change, unaware: &[String]) -> Result<Option<Self>, String> {
         let mut next = self.clone();
         match change {

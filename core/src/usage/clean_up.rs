@@ -1,9 +1,9 @@
-//! Lets a prefix that is at its bound of stored bytes get rid of its objects.
+//! Lets Kubernetes delete objects under a prefix that has reached its limit of stored bytes.
 //!
 //! Kubernetes deletes a pod in steps. It rewrites the object with a time of deletion, perhaps again
 //! for each finalizer, and only then deletes the key. So a few rewrites of each key may exceed the
-//! bound: more of them if the value shows that the object is being deleted, which an encrypted
-//! value cannot.
+//! bound: a key gets more of them if its value shows that the object is being deleted. An encrypted
+//! value cannot show that, so every key gets some.
 
 use alloc::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ struct Allowance {
 
 const OF_ANY_KEY: Allowance = Allowance { rewrites: 2, growth: 256 };
 const OF_DELETED_OBJECT: Allowance = Allowance { rewrites: 16, growth: 4 << 10 };
-/// The keys whose rewrites one limit remembers.
+/// The most keys whose rewrites one limit counts.
 const KEYS_MAX: usize = 16_384;
 
 /// A transaction that only replaces a key, provided that nobody has changed it since it was read.
@@ -54,21 +54,21 @@ pub(super) struct CleanUp(BTreeMap<u64, u8>);
 impl CleanUp {
     pub(super) fn allows(&self, rewrite: &Rewrite) -> bool {
         let Some(before) = rewrite.bytes_before else { return false };
-        let made = self.0.get(&xxh3_64(&rewrite.key)).copied();
+        let rewrites_so_far = self.0.get(&xxh3_64(&rewrite.key)).copied();
         let allowance = if is_being_deleted(&rewrite.value) {
             OF_DELETED_OBJECT
-        } else if made.is_some() || self.0.len() < KEYS_MAX {
+        } else if rewrites_so_far.is_some() || self.0.len() < KEYS_MAX {
             OF_ANY_KEY
         } else {
             return false;
         };
         let bytes = (rewrite.key.len() + rewrite.value.len()) as u64;
-        made.unwrap_or(0) < allowance.rewrites && bytes <= before + allowance.growth
+        rewrites_so_far.unwrap_or(0) < allowance.rewrites && bytes <= before + allowance.growth
     }
 
     pub(super) fn count(&mut self, key: &[u8]) {
-        let made = self.0.entry(xxh3_64(key)).or_default();
-        *made = made.saturating_add(1);
+        let rewrites_so_far = self.0.entry(xxh3_64(key)).or_default();
+        *rewrites_so_far = rewrites_so_far.saturating_add(1);
         if self.0.len() > KEYS_MAX {
             self.0.pop_first();
         }
@@ -95,7 +95,7 @@ fn is_being_deleted(value: &[u8]) -> bool {
     }
 }
 
-/// Finds a nested message in one of protobuf.
+/// Returns the content of the length-delimited field `number` of a protobuf message.
 fn field(mut message: &[u8], number: u32) -> Option<&[u8]> {
     use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
     loop {

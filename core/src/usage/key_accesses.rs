@@ -9,9 +9,9 @@ use super::KeyAccess;
 /// A list of key accesses.
 #[derive(Clone, Debug)]
 pub enum KeyAccesses {
-    /// That of a plain call.
+    /// The single access of a call that is no transaction.
     One(KeyAccess),
-    /// Those of a transaction, or none.
+    /// The accesses of a transaction; empty for a call without keys.
     Any(Vec<KeyAccess>),
 }
 

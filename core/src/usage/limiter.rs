@@ -1,5 +1,9 @@
 //! Decides which calls of one member's clients the limits delay or refuse.
 //!
+//! A *meter* tracks the use of one limit. A call's *demand* is what it would use, its *ticket* is
+//! its state in the limiter, and its *share* of a meter is what is reserved for it while it runs.
+//! The *facts* are the member's newest status, which includes the limits.
+//!
 //! Invariants
 //! - A call that waits or is refused uses up nothing, and one of [`Kind::Exempt`] does neither.
 //! - A prefix pays only for calls that their users may make, and only for what they did inside it.
@@ -25,7 +29,7 @@ use crate::time::{Duration, Time};
 const OWNED_LEASES_MAX: usize = 50_000;
 /// The memory of all waiting calls. Each limit with a rate has an equal part of it.
 const WAITING_BYTES_MAX: usize = 32 << 20;
-/// A waiting call asks again so often, because a limit may change or get a share back.
+/// A waiting call asks again at least this often, because a limit may change or get a share back.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
@@ -34,7 +38,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 pub struct Limiter {
     version: u64,
     meters: Vec<Meter>,
-    /// The last number of a meter or a ticket.
+    /// The last ID that was given to a meter or a ticket; both count from this one sequence.
     number: u64,
     watches: BTreeMap<u64, (Client, Vec<KeyAccess>)>,
     leases: BTreeMap<LeaseId, Client>,
@@ -57,7 +61,7 @@ impl Limiter {
             Kind::Call => !facts.limits.list.is_empty(),
             Kind::Watch | Kind::ResumedWatch | Kind::Grant => true,
         };
-        counts && !is_nobody(facts, user)
+        counts && !is_unauthenticated(facts, user)
     }
 
     /// Decides on a call that arrives, or whose pause is over.
@@ -68,10 +72,10 @@ impl Limiter {
         ticket: &mut Ticket,
         demand: &Demand,
     ) -> Decision {
-        self.follow(facts);
+        self.update_meters(facts);
         self.leave_queue(ticket);
         // Authentication may have been enabled during the pause.
-        if is_nobody(facts, &ticket.client.user) {
+        if is_unauthenticated(facts, &ticket.client.user) {
             return Decision::Admit { reported: None };
         }
         if ticket.number == 0 {
@@ -97,7 +101,8 @@ impl Limiter {
                 ticket.turn_at(meter.number).inspect(|turn| meter.queue.note_admitted(*turn));
                 ticket.shares.push(meter.take(now, facts, demand));
             } else {
-                // It must not delay the calls of its client, who could not help the interruption.
+                // A resumed watch is admitted without a share. It must not delay the other calls of
+                // its client, who did not cause the interruption.
                 debug_assert_eq!(demand.kind, Kind::ResumedWatch);
             }
             meter.watches += u64::from(demand.kind.is_watch());
@@ -149,9 +154,9 @@ impl Limiter {
         }
     }
 
-    /// Forgets the leases that have ended. A shell calls it every few seconds.
+    /// Forgets the leases that have ended. The server calls this every few seconds.
     pub fn sweep(&mut self, facts: &Facts) {
-        self.follow(facts);
+        self.update_meters(facts);
         self.leases.retain(|id, _| facts.lease_ids.contains(*id));
         self.meters.iter_mut().for_each(|meter| meter.forget_ended_leases(facts));
     }
@@ -181,8 +186,9 @@ impl Limiter {
         self.meters.iter_mut().find(|meter| meter.number == number)
     }
 
-    /// Takes over changed limits. The others keep what they have counted.
-    fn follow(&mut self, facts: &Facts) {
+    /// Makes new meters for limits that have changed. The meters of unchanged limits keep their
+    /// counts.
+    fn update_meters(&mut self, facts: &Facts) {
         if core::mem::replace(&mut self.version, facts.limits.version) == facts.limits.version {
             return;
         }
@@ -210,7 +216,7 @@ impl Limiter {
 }
 
 /// Whether authentication will refuse a caller, who must then not use up the limit of its address.
-fn is_nobody(facts: &Facts, user: &str) -> bool {
+fn is_unauthenticated(facts: &Facts, user: &str) -> bool {
     facts.auth.auth_store.is_enabled() && user.is_empty()
 }
 
@@ -232,8 +238,8 @@ fn hold_back(
     let short = binding.filter_map(|meter| Some((meter.shortage(now, ticket)?, meter)));
     let (shortage, meter) = short.max_by_key(|(shortage, _)| shortage.shortest_wait)?;
     let time_left = ticket.waits_until.since(now);
-    let has_hope = demand.kind == Kind::ResumedWatch || shortage.shortest_wait <= time_left;
-    let may_wait = has_hope && !time_left.is_zero();
+    let can_be_in_time = demand.kind == Kind::ResumedWatch || shortage.shortest_wait <= time_left;
+    let may_wait = can_be_in_time && !time_left.is_zero();
     if may_wait && meter.queue.bytes + ticket.bytes <= queue_bytes_max {
         meter.enqueue(ticket);
         let pause = shortage.expected_wait.clamp(PAUSE_MIN, PAUSE_MAX).min(time_left);

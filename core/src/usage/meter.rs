@@ -1,4 +1,8 @@
 //! One limit at one member: how much of it is used, and whether a call fits.
+//!
+//! A call's *demand* is what it would use, and its *ticket* is its state in the limiter. Its
+//! *share* is reserved when it is admitted, and is corrected to the actual use when it ends. A
+//! *turn* is a position in the queue of waiting calls. The *facts* are the member's newest status.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -16,15 +20,17 @@ use crate::ids::LeaseId;
 use crate::member::Facts;
 use crate::time::{Duration, Time};
 
-/// Refusals beyond this rate are delayed: a client in a loop would cost as much as before.
+/// Refusals beyond this rate are delayed: otherwise a client that retries in a loop would cost as
+/// much as without the limit.
 const PROMPT_REFUSALS_PER_SECOND: u64 = 5;
 const REFUSAL_DELAY: Duration = Duration::from_secs(1);
-/// It is shorter, because the other watches of the stream wait behind a refusal.
+/// The delay for watches is shorter, because the other watches of the stream wait behind a refusal.
 const WATCH_REFUSAL_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(super) struct Meter {
-    /// Tells it from an earlier limit of the same name, whose calls may still be under way.
+    /// Tells this meter from that of an earlier limit of the same name, whose calls may still be
+    /// under way.
     pub(super) number: u64,
     pub(super) limit: Limit,
     network: Option<Network>,
@@ -32,7 +38,7 @@ pub(super) struct Meter {
     bytes: Option<Rate>,
     prompt_refusals: Rate,
     pub(super) queue: Queue,
-    /// The bytes of the last call. They stand for those of each call that waits.
+    /// The bytes that the last call has used, as an estimate for each call that waits.
     usual_bytes: u64,
     pub(super) watches: u64,
     /// Kept only if leases are bounded. Some may have ended.
@@ -198,8 +204,9 @@ impl Meter {
         self.queue.remove(ticket, self.turn_of(ticket));
     }
 
-    /// Admits a call that [`shortage`](Self::shortage) or a bound may speak against, as a limit
-    /// does that only reports. It counts the call as if it were in force, and returns its refusal.
+    /// Handles a call for a limit that only reports. The call is admitted whatever
+    /// [`shortage`](Self::shortage) or a bound says, but is counted as if the limit were enforced.
+    /// Returns the refusal that the call would have got, if any.
     pub(super) fn forecast(
         &mut self,
         now: Time,
@@ -208,7 +215,7 @@ impl Meter {
         demand: &Demand,
     ) -> Option<String> {
         if let Some(bound) = self.exceeded_bound(facts, demand) {
-            return Some(self.object(&bound));
+            return Some(self.count_refusal(&bound));
         }
         match self.shortage(now, ticket) {
             None => {}
@@ -216,7 +223,7 @@ impl Meter {
             Some(it) if it.shortest_wait <= ticket.waits_until.since(now) => {
                 self.status.delays += 1;
             }
-            Some(it) => return Some(self.object(&it.bound)),
+            Some(it) => return Some(self.count_refusal(&it.bound)),
         }
         ticket.shares.push(self.take(now, facts, demand));
         None
@@ -309,11 +316,11 @@ impl Meter {
             self.prompt_refusals.take(now, 1);
             delay = Duration::ZERO;
         }
-        Refused { limit: self.limit.name.clone(), text: self.object(bound), delay }
+        Refused { limit: self.limit.name.clone(), text: self.count_refusal(bound), delay }
     }
 
     /// Counts a refusal, and names the limit and its bound for a client.
-    fn object(&mut self, bound: &str) -> String {
+    fn count_refusal(&mut self, bound: &str) -> String {
         self.status.refusals += 1;
         let Limit { name, user, address, prefix, .. } = &self.limit;
         let scopes = [

@@ -8,7 +8,9 @@
 //!                     '------Refuse: names the limit
 //! ```
 //!
-//! Reads never reach `State`, so a shell keeps the [`Limiter`], and asks it before each call.
+//! Reads never reach `State`, so the *shell* (the program around the core that does the I/O) keeps
+//! the [`Limiter`], and asks it before each call. The limiter learns the limits from the *facts*:
+//! the member's status in each *view*, an immutable snapshot that `State` publishes.
 
 mod change;
 mod clean_up;

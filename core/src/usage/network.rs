@@ -2,7 +2,8 @@
 
 use core::net::IpAddr;
 
-/// IPv4 is mapped into IPv6, as it is on a socket that serves both.
+/// A network such as `10.0.0.0/24`, or a single address. IPv4 is mapped into IPv6, as it is on a
+/// socket that serves both.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Network {
     address: u128,
@@ -20,9 +21,9 @@ impl Network {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut parts = text.splitn(2, '/');
         let address: IpAddr = parts.next()?.parse().ok()?;
-        let all: u32 = if address.is_ipv4() { 32 } else { 128 };
-        let length = parts.next().map_or(Ok(all), str::parse).ok()?;
-        Some(Self { address: bits_of(address), host_bits: all.checked_sub(length)? })
+        let address_bits: u32 = if address.is_ipv4() { 32 } else { 128 };
+        let length = parts.next().map_or(Ok(address_bits), str::parse).ok()?;
+        Some(Self { address: bits_of(address), host_bits: address_bits.checked_sub(length)? })
     }
 
     pub(super) fn contains(self, address: IpAddr) -> bool {

@@ -8,13 +8,15 @@
 //!   /pods/b/web
 //! ```
 //!
-//! Invariant: a prefix is closed after all keys that have it, and with exactly those.
+//! Each key comes with *sums*, such as its calls and bytes. A prefix is *open* while more keys may
+//! begin with it, and is then *closed*: reported with the sums of exactly those keys.
 
 use alloc::vec::Vec;
 
 use crate::mvcc::index::shared;
 
-/// Keys that share fewer bytes after the last shared prefix do so by chance.
+/// The shortest run of shared bytes without a slash that counts as a prefix. Keys share shorter
+/// runs by chance.
 const WORD_BYTES_MIN: usize = 3;
 
 /// Figures that are added up.
@@ -24,8 +26,8 @@ pub(super) fn add<const N: usize>(sums: &mut Sums<N>, more: Sums<N>) {
     sums.iter_mut().zip(more).for_each(|(sum, more)| *sum = sum.saturating_add(more));
 }
 
-/// `close` gets each prefix, whether it is a single key, and its sums. The next shorter prefix gets
-/// what it leaves of them.
+/// `close` is called with each prefix, whether that prefix is a single key, and its sums. Whatever
+/// `close` leaves in the sums is added to the next shorter prefix.
 pub(super) struct PrefixTree<const N: usize, F> {
     last: Vec<u8>,
     root: OpenPrefix<N>,
@@ -37,7 +39,7 @@ pub(super) struct PrefixTree<const N: usize, F> {
 struct OpenPrefix<const N: usize> {
     length: usize,
     sums: Sums<N>,
-    /// Those of the key that is this prefix.
+    /// The sums of the key that equals this prefix, if there is one.
     own: Sums<N>,
     is_leaf: bool,
 }
@@ -91,8 +93,9 @@ impl<const N: usize, F: FnMut(&[u8], bool, &mut Sums<N>)> PrefixTree<N, F> {
     }
 }
 
-/// Any part of the bytes that only one group of keys shares selects that group. Returns the part
-/// that a person would write.
+/// Takes the bytes that a group of keys shares beyond its parent prefix. Any leading part of them
+/// selects the same group, so this returns the length that a person would write: up to the last
+/// slash, or else without trailing digits.
 fn named_length(own: &[u8]) -> Option<usize> {
     let after_last = |is_end: fn(&u8) -> bool| own.iter().rposition(is_end).map(|place| place + 1);
     let word = || after_last(|it| !it.is_ascii_digit()).filter(|_| own.len() >= WORD_BYTES_MIN);

@@ -13,9 +13,10 @@ use super::prefix_tree::{PrefixTree, Sums, add};
 use super::{PREFIX_BYTES_MAX, cut};
 use crate::mvcc::index::shared;
 
-/// A call costs a member about as much as so many bytes do.
+/// A call costs a member about as much as this many bytes do.
 const CALL_BYTES: u64 = 1_024;
-/// Uses that are collected before a merge, for each part. A merge leaves at most two.
+/// A merge runs when `PARTS * BATCH_FACTOR` prefixes are stored. It leaves at most `2 * PARTS` of
+/// them, and their common root.
 const BATCH_FACTOR: usize = 4;
 
 /// One figure for the work that calls and their bytes cause.
@@ -23,7 +24,8 @@ const fn weight(calls: u64, bytes: u64) -> u64 {
     calls.saturating_mul(CALL_BYTES).saturating_add(bytes)
 }
 
-/// Keeps each prefix apart that has at least one `PARTS`th of the calls or of the bytes.
+/// Counts uses by prefix. A prefix keeps its own count if it has at least one `PARTS`th of the
+/// calls or of the bytes.
 #[derive(Clone, Debug, Default)]
 pub struct PrefixUses<const PARTS: usize> {
     /// All prefixes in one buffer, so that counting does not allocate.
@@ -79,10 +81,11 @@ impl<const PARTS: usize> PrefixUses<PARTS> {
         let root = &first[..slash.map_or(0, |place| place + 1)];
         let mut total = [0; 2];
         uses.iter().for_each(|(_, sums)| add(&mut total, *sums));
-        let least = total.map(|total| total.div_ceil(PARTS as u64).max(1));
+        let threshold = total.map(|total| total.div_ceil(PARTS as u64).max(1));
         let mut tree = PrefixTree::new(root, |prefix: &[u8], _, sums: &mut Sums<2>| {
-            // Sums that have saturated could all reach their part.
-            if (sums[0] >= least[0] || sums[1] >= least[1]) && self.uses.len() < 2 * PARTS {
+            // The number of prefixes is limited as well, because saturated sums could all reach the
+            // threshold.
+            if (sums[0] >= threshold[0] || sums[1] >= threshold[1]) && self.uses.len() < 2 * PARTS {
                 self.push(prefix, core::mem::take(sums));
             }
         });

@@ -16,9 +16,9 @@ pub(super) struct QueuePosition {
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// In order.
+    /// The positions (*turns*) of the waiting calls, sorted.
     turns: VecDeque<QueuePosition>,
-    /// The memory of the calls.
+    /// Bytes of memory that the waiting calls hold.
     pub(super) bytes: usize,
     /// The round of the last call that has waited and was admitted.
     round: u64,
@@ -42,7 +42,7 @@ impl Queue {
     pub(super) fn insert(&mut self, ticket: &Ticket, turn: QueuePosition) {
         self.turns.insert(self.count_before(turn), turn);
         self.bytes += ticket.bytes;
-        // Clients whose calls have all given up would otherwise stay for ever.
+        // Without this, `last_rounds` would keep clients for ever that have no waiting calls.
         if self.last_rounds.len() > 2 * self.turns.len() + 16 {
             self.last_rounds.clear();
         }

@@ -1,8 +1,9 @@
-//! A rate of calls or bytes, kept as the time up to which it is used up.
+//! A rate limit for calls or bytes. It works like a token bucket, but stores a time: each admitted
+//! amount moves `used_until` ahead by the time that the rate needs for it.
 
 use crate::time::{Duration, Time};
 
-/// A rate that was not used can be saved up for so long.
+/// How far `used_until` may be ahead of the present before calls must wait.
 const BURST: Duration = Duration::from_secs(1);
 /// The longest time for which large responses use up a rate in advance.
 const DEBT_MAX: Duration = Duration::from_secs(3_600);
@@ -24,7 +25,7 @@ impl Rate {
         Duration::from_nanos(nanos.unwrap_or(0).min(u128::from(u64::MAX / 4)) as u64)
     }
 
-    /// The time after which an amount fits.
+    /// How long a call must wait before this amount is within the rate.
     pub(super) fn wait(self, now: Time, amount: u64) -> Duration {
         (self.used_until.since(now) + self.cost(amount)).saturating_sub(BURST)
     }
@@ -39,7 +40,8 @@ impl Rate {
         self.used_until = Time::ZERO + until.saturating_sub(self.cost(taken));
     }
 
-    /// Bounds the debt, apart from an amount that may still be given back.
+    /// Limits how far `used_until` is ahead to `DEBT_MAX`, plus the cost of `pending`: an amount
+    /// that was taken in advance and may still be given back.
     pub(super) fn bound_debt(&mut self, now: Time, pending: u64) {
         self.used_until = self.used_until.min(now + DEBT_MAX + self.cost(pending));
     }

@@ -1,4 +1,5 @@
-//! A shell keeps a ticket for each call that the [`Limiter`](super::Limiter) knows.
+//! The state of one call in the [`Limiter`](super::Limiter). The server keeps this *ticket* with
+//! the call. A *meter* tracks the use of one limit, and a *turn* is a position in a meter's queue.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,12 +11,14 @@ use crate::error::Refusal;
 use crate::ids::LeaseId;
 use crate::time::{Duration, Time};
 
-/// The longest wait for a rate of a call that has no deadline, and of one that has a late one.
+/// The longest time that a rate may delay a call without a deadline.
 const WAIT_WITHOUT_DEADLINE: Duration = Duration::from_secs(5);
+/// The longest time that a rate may delay a call, however late its deadline is.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// A call keeps a quarter of its time for being served, but at most this.
+/// A quarter of a call's timeout is reserved for serving it, but at most this long.
 const SERVING_MAX: Duration = Duration::from_secs(1);
-/// A watch that resumes waits so long at most, because all others of its stream wait behind it.
+/// The longest delay of a watch that resumes. It is short because all other watches of the stream
+/// wait behind that one.
 const WAIT_OF_RESUMED_WATCH: Duration = Duration::from_millis(100);
 /// Estimates of the memory of a waiting call besides its message, and of each key in it.
 const CALL_BYTES: usize = 8 << 10;
@@ -79,19 +82,19 @@ impl Ticket {
 /// The decision of the limits on one call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// It is served.
+    /// The call is served.
     Admit {
         /// The error of a limit that only reports, and would have delayed or refused it.
         reported: Option<String>,
     },
-    /// It is above a rate, and asks again after a pause.
+    /// The call exceeds a rate. The server asks again after a pause.
     Wait {
         /// The limit's name.
         limit: String,
         /// The pause.
         pause: Duration,
     },
-    /// It has no effect.
+    /// The call is refused, and has no effect.
     Refuse(Refused),
 }
 

@@ -1,8 +1,9 @@
 //! Catches up watchers that are behind, a bounded slice at a time, in turns.
 //!
 //! A watcher is *behind* (etcd: unsynced) if it must read events from the history. A *slice* is the
-//! run of revisions that it gets in one turn. A stream's *credit* is the number of frames that the
-//! shell is ready to send.
+//! run of revisions that it gets in one turn. A stream's *credit* is the number of responses that
+//! the I/O layer can still take for it. A *step* gives turns to watchers until its budget is used
+//! up. The *hub* holds all watch streams of the member.
 
 use alloc::collections::BTreeMap;
 
@@ -16,7 +17,8 @@ use crate::ids::{Revision, StreamId};
 use crate::time::Time;
 
 impl Hub {
-    /// When [`step`](Self::step) is due, if a stream can catch up without more credit; may be past.
+    /// When [`step`](Self::step) is due, if a stream can catch up without more credit. The time may
+    /// be in the past.
     pub fn catch_up_due(&self) -> Option<Time> {
         self.can_catch_up().then(|| self.throttle.due())
     }
@@ -47,7 +49,7 @@ impl Hub {
             if self.defer_to_history_read(id) {
                 continue;
             }
-            let Some(slot) = self.next_behind(id) else { continue };
+            let Some(slot) = self.pop_watcher_behind(id) else { continue };
             let records = self.catch_up(slot, budget, history)?;
             records_left = records_left.saturating_sub(records.max(1));
             self.answer_progress(id);
@@ -59,7 +61,7 @@ impl Hub {
         Ok(())
     }
 
-    fn next_behind(&mut self, id: StreamId) -> Option<Slot> {
+    fn pop_watcher_behind(&mut self, id: StreamId) -> Option<Slot> {
         let stream = self.streams.get_mut(&id)?;
         stream.is_running = false;
         if !stream.can_run() {
@@ -70,7 +72,8 @@ impl Hub {
         Some(slot)
     }
 
-    /// Sends one slice to a watcher that is out of its queue; returns the records it cost.
+    /// Sends one slice to a watcher that was taken from its catch-up queue. Returns the number of
+    /// records read.
     fn catch_up(
         &mut self,
         slot: Slot,
@@ -95,7 +98,7 @@ impl Hub {
         Ok(records)
     }
 
-    /// Acts on what was read for a watcher that is out of its queue.
+    /// Sends the slice, or handles the error, for a watcher that was taken from its catch-up queue.
     pub(super) fn end_turn(
         &mut self,
         slot: Slot,
@@ -122,8 +125,8 @@ impl Hub {
         let stream = watcher.stream;
         watcher.next = slice.reached;
         watcher.scans_left = slice.scans_left;
-        // `reached` is the next revision to read. The watcher has all up to the hub's, so it joins
-        // the synced ones without a gap.
+        // `reached` is the next revision to read. If it is beyond the hub's revision, the watcher
+        // has every event so far, and becomes synced without a gap.
         if slice.reached > self.revision {
             watcher.sync_state = SyncState::Synced;
             self.synced.insert(&watcher.keys, slot);

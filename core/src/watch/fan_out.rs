@@ -1,6 +1,7 @@
 //! Sends new changes to synced watchers: those that have got all earlier revisions.
 //!
-//! A watcher that cannot take a revision *falls behind*, and later reads it from the history.
+//! A watcher that cannot take a revision *falls behind*, and later reads it from the history. The
+//! *hub* holds all watchers of the member, and a `Slot` identifies one of them.
 
 use alloc::vec::Vec;
 
@@ -16,7 +17,8 @@ use crate::ids::Revision;
 /// Previous values of one revision's keys, each read once however many watchers want it.
 struct PreviousValues<'a> {
     history: &'a dyn History,
-    /// By the number of the event: `None` if not read yet, `Some(None)` if there is no such value.
+    /// By the event's position in its revision: `None` if not read yet, `Some(None)` if there is no
+    /// such value.
     read: Vec<Option<Option<KeyValue>>>,
 }
 
@@ -100,7 +102,8 @@ impl Hub {
         self.answer_early_progress();
     }
 
-    /// Pairs of watchers and the events on their keys, by watcher, then in order of events.
+    /// Pairs of a watcher and the position of an event on its keys, sorted by watcher and then by
+    /// position.
     fn matching_events(&self, changes: &Changes) -> Vec<(Slot, usize)> {
         let mut pairs = Vec::new();
         for (n, event) in changes.events.iter().enumerate() {
@@ -125,9 +128,10 @@ impl Hub {
             return Ok(());
         }
         let options = watcher.options;
-        let numbers = matching.iter().map(|&(_, n)| n);
-        let numbers: Vec<usize> = numbers.filter(|&n| options.accept(&changes.events[n])).collect();
-        if numbers.is_empty() {
+        let positions = matching.iter().map(|&(_, n)| n);
+        let positions: Vec<usize> =
+            positions.filter(|&n| options.accept(&changes.events[n])).collect();
+        if positions.is_empty() {
             watcher.next = changes.revision.next();
             return Ok(());
         }
@@ -139,8 +143,8 @@ impl Hub {
         }
         watcher.next = changes.revision.next();
         let id = watcher.id;
-        let mut events = Vec::with_capacity(numbers.len());
-        for n in numbers {
+        let mut events = Vec::with_capacity(positions.len());
+        for n in positions {
             let mut event = changes.events[n].clone();
             if options.prev_kv {
                 event.prev_kv = previous.get(n, &event)?;

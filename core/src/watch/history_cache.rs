@@ -1,4 +1,7 @@
 //! Caches the last slices of history: watchers that are about equally far behind share a read.
+//!
+//! A *slice* holds the changes of all keys in a bounded run of revisions. The *pace* is the number
+//! of records that the next read asks for.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -80,14 +83,14 @@ impl HistoryCache {
         &mut self,
         from: Revision,
         until: Revision,
-        portion: StepBudget,
+        budget: StepBudget,
         history: &dyn History,
     ) -> Result<(&HistorySlice, usize), ReadError> {
         let known = self.slices.iter().position(|slice| slice.covers(from));
         let (at, records) = match known {
             Some(at) => (at, 0),
             None => {
-                let slice = self.read(from, until, portion, history)?;
+                let slice = self.read(from, until, budget, history)?;
                 let records = slice.events.len();
                 if self.slices.len() >= self.slices_max {
                     self.slices.pop_front();
@@ -103,22 +106,24 @@ impl HistoryCache {
         &mut self,
         from: Revision,
         until: Revision,
-        portion: StepBudget,
+        budget: StepBudget,
         history: &dyn History,
     ) -> Result<HistorySlice, ReadError> {
-        let records_max = self.pace.min(portion.slice_records_max);
-        let bytes_max = portion.slice_bytes_max;
+        let records_max = self.pace.min(budget.slice_records_max);
+        let bytes_max = budget.slice_bytes_max;
         let span = Span { from, until, records_max, bytes_max };
         let everything = KeyRange::From(Bytes::new());
         let mut events = Vec::new();
         let mut keep = |revision, event| events.push((revision, event));
         let reached = history.changes(span, &everything, &mut keep)?;
         let bytes = events.iter().map(|(_, event)| event_bytes(event)).sum();
-        self.learn(bytes, bytes_max);
+        self.adapt_pace(bytes, bytes_max);
         Ok(HistorySlice { from, reached, events })
     }
 
-    fn learn(&mut self, bytes: usize, bytes_max: usize) {
+    /// Scales the pace down if the last slice had more than `bytes_max` bytes, and doubles it if
+    /// that slice had less than a quarter of them.
+    fn adapt_pace(&mut self, bytes: usize, bytes_max: usize) {
         self.pace = if bytes > bytes_max {
             let scaled = self.pace as u128 * bytes_max as u128 / bytes as u128;
             usize::try_from(scaled).unwrap_or(1).max(1)
@@ -152,17 +157,17 @@ mod tests {
     #[test]
     fn the_pace_falls_with_large_records_and_recovers_with_small_ones() {
         let mut cache = HistoryCache::new(TightLimits::default());
-        cache.learn(16 * MAX, MAX);
+        cache.adapt_pace(16 * MAX, MAX);
         assert_eq!(cache.pace, 4);
-        cache.learn(MAX / 2, MAX);
+        cache.adapt_pace(MAX / 2, MAX);
         assert_eq!(cache.pace, 4);
-        cache.learn(1_000, MAX);
+        cache.adapt_pace(1_000, MAX);
         assert_eq!(cache.pace, 8);
         for _ in 0..20 {
-            cache.learn(0, MAX);
+            cache.adapt_pace(0, MAX);
         }
         assert_eq!(cache.pace, CATCH_UP_REVISIONS_MAX);
-        cache.learn(usize::MAX, MAX);
+        cache.adapt_pace(usize::MAX, MAX);
         assert_eq!(cache.pace, 1);
     }
 }

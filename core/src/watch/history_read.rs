@@ -1,7 +1,11 @@
-//! A read of history for several late watchers, which a shell runs on a thread of its own.
+//! A read of history for several watchers that are behind. The *shell*, the program around the core
+//! that does the I/O, runs it on a separate thread.
+//!
+//! Each watcher gets one *slice*: its events from a bounded run of revisions. A watcher's *turn* is
+//! its sequence number in the catch-up queue of its stream.
 //!
 //! Invariant: the result depends only on the read, which has an immutable view of the store. So a
-//! recording need not store the result, and its replay reads the same again.
+//! recording of the member's inputs need not store the result, and its replay reads the same again.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -17,7 +21,7 @@ use crate::history::History;
 use crate::ids::StreamId;
 use crate::member::StateInput;
 
-/// A read ends after about so many full slices, which stay in memory until they are sent.
+/// A read ends after about this many full slices, which stay in memory until they are sent.
 const SLICES_MAX: usize = 8;
 
 /// Work on the store that the state leaves to its shell. [`run`](Self::run) it on any thread.
@@ -28,6 +32,7 @@ pub struct HistoryRead(pub(super) Arc<Plan>);
 #[derive(Clone, Default)]
 pub struct HistorySlices(pub(super) Option<Box<Outcome>>);
 
+/// The input of a read: an immutable view of the store, and the watchers to read for.
 pub(super) struct Plan {
     pub(super) view: Box<dyn History + Send + Sync>,
     pub(super) cache: HistoryCache,
@@ -39,7 +44,7 @@ pub(super) struct Plan {
 #[derive(Clone)]
 pub(super) struct Outcome {
     pub(super) cache: HistoryCache,
-    /// The number of the plan's streams that have had their turn.
+    /// How many of the plan's streams, counted from the first, were read for.
     pub(super) streams_served: usize,
     pub(super) turns: Vec<WatcherRead>,
 }
@@ -48,6 +53,7 @@ pub(super) struct Outcome {
 #[derive(Clone, Debug)]
 pub(super) struct WatcherRead {
     pub(super) stream: StreamId,
+    /// The watcher's turn.
     pub(super) number: u64,
     pub(super) cursor: Cursor,
     pub(super) read: Result<Slice, SliceError>,
@@ -101,7 +107,7 @@ impl Plan {
     }
 }
 
-/// The records that slices have taken to read, and the bytes of their events.
+/// The number of records examined for some slices, and the bytes of their events.
 #[derive(Clone, Copy, Default)]
 struct Cost {
     records: usize,

@@ -1,4 +1,10 @@
-//! The hub: takes streams and their messages in, and gives frames out.
+//! The *hub* holds all watch streams of a member: it takes clients' watch requests, and produces
+//! *frames*, which are `WatchResponse`s.
+//!
+//! The *shell*, which does the I/O, takes the frames. A stream's *credit* is the number of frames
+//! that the shell can still take, and a stream *has room* if credit and a limit in bytes allow
+//! another frame. A watcher is *synced* if it has been sent all events so far. Otherwise it is
+//! *behind*, and catches up from history.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::{String, ToString};
@@ -134,7 +140,8 @@ impl Hub {
         }
     }
 
-    /// Handles a client's message. Its user, if there is one, has the permission for it.
+    /// Handles a client's message. The caller has already checked that the user has the permission
+    /// for it.
     pub fn handle_message(
         &mut self,
         now: Time,
@@ -153,9 +160,9 @@ impl Hub {
     pub fn handle_ready(&mut self, now: Time, stream: StreamId, frames: usize) {
         let Some(open) = self.streams.get_mut(&stream) else { return };
         open.on_passed(frames);
-        self.list_ready(stream);
+        self.queue_if_ready(stream);
         while let Some(message) = self.next_message(stream) {
-            self.carry_out(now, stream, message);
+            self.execute(now, stream, message);
         }
         self.answer_progress(stream);
         self.tell_last_progress(stream);
@@ -209,7 +216,7 @@ impl Hub {
             return;
         }
         if open.has_room() {
-            self.carry_out(now, stream, message);
+            self.execute(now, stream, message);
         } else if open.messages.bytes() < STREAM_MESSAGES_BYTES_MAX {
             open.messages.push(message);
         } else {
@@ -222,7 +229,7 @@ impl Hub {
         if stream.has_room() { stream.messages.pop() } else { None }
     }
 
-    fn carry_out(&mut self, now: Time, stream: StreamId, message: Message) {
+    fn execute(&mut self, now: Time, stream: StreamId, message: Message) {
         let (request, user) = match message {
             Message::Refused(reason) => return self.refuse(stream, reason),
             Message::Request(request, user) => (request.request_union, user),
@@ -268,6 +275,7 @@ impl Hub {
         if request.start_revision < 0 {
             return Err(COMPACTED);
         }
+        // As in etcd, an empty key stands for the smallest key.
         let first = Bytes::from_static(&[0]);
         let key = if request.key.is_empty() { &first } else { &request.key };
         let keys = KeyRange::parse(key, &request.range_end);
@@ -398,7 +406,7 @@ impl Hub {
         }
     }
 
-    fn list_ready(&mut self, id: StreamId) {
+    fn queue_if_ready(&mut self, id: StreamId) {
         if self.streams.get_mut(&id).is_some_and(Stream::note_ready) {
             self.ready.push_back(id);
         }

@@ -1,4 +1,5 @@
-//! Finds the synced watchers of a changed key.
+//! Finds the watchers of a changed key. Only *synced* watchers are indexed: those that have been
+//! sent all earlier events.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,7 @@ use super::interval_tree::{End, Intervals};
 use super::watcher::Slot;
 use crate::history::KeyRange;
 
-/// Watchers of one key by that key, watchers of ranges in a tree of ranges.
+/// Watchers of a single key are in a map, and watchers of a range are in an interval tree.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     keys: BTreeMap<Bytes, BTreeSet<Slot>>,

@@ -1,4 +1,5 @@
-//! Checks that the hub's streams, watchers, queues and timers agree.
+//! Checks that the streams, watchers, queues and timers of the *hub*, which holds all watch streams
+//! of a member, agree.
 
 use alloc::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::time::Time;
 
 impl Hub {
     /// Panics if streams, watchers, queues and timers disagree. The more streams and watchers there
-    /// are, the fewer instants have a full check.
+    /// are, the less often the full check runs.
     pub fn check_invariants(&self, now: Time) {
         self.recent.check_invariants(self.revision, now);
         self.history_cache.check_invariants(self.revision, self.behind);
@@ -47,7 +48,7 @@ impl Hub {
         }
     }
 
-    /// Checks the hub against its owner, who has taken all frames.
+    /// Checks the hub against the `State` that owns it, after all waiting responses were taken.
     pub(crate) fn check_drained(
         &self,
         timer: Timer,

@@ -1,4 +1,8 @@
-//! Watches: all watch streams of one member.
+//! Watches. The *hub* holds all watch streams of one member.
+//!
+//! A *frame* is one `WatchResponse`. The *shell* is the program around the core that does the I/O,
+//! and a stream's *credit* is the number of frames that the shell can still take. A *slice* is a
+//! bounded run of revisions that is read for one watcher.
 //!
 //! ```text
 //!                    on_applied: revision 8 changes "a"
@@ -14,14 +18,14 @@
 //!                                  frame: watch 3, events since 8, header = newest
 //! ```
 //!
-//! A *synced* watcher was sent everything and is in the index, by key or in an interval tree, so
-//! that a change costs as much as the watchers it concerns, however many there are. A watcher that
-//! is *behind* stores the first revision it was not sent, and catches up in slices, in turns with
-//! all others and off the path of new changes: a slow watcher delays no other. The newest revisions
-//! are kept in memory, and so are the last few slices read from history: a thousand watchers that
-//! are about equally far behind cost one read of history, not a thousand. A shell can run
-//! those reads [on another thread](HistoryRead). A *canceled* watcher fell behind a compaction or
-//! lost its permission, and only holds its id.
+//! A *synced* watcher was sent everything and is in the hub's index, by key or in an interval tree,
+//! so that a change costs as much as the watchers it concerns, however many there are. A watcher
+//! that is *behind* stores the first revision it was not sent, and catches up in slices, in turns
+//! with all others and off the path of new changes: a slow watcher delays no other. The newest
+//! revisions are kept in memory, and so are the last few slices read from history: a thousand
+//! watchers that are about equally far behind cost one read of history, not a thousand. A shell can
+//! run those reads [on another thread](HistoryRead). A *canceled* watcher fell behind a compaction
+//! or lost its permission, and only holds its id.
 //!
 //! Flow control: the shell holds at most [`STREAM_FRAMES_MAX`](crate::limits::STREAM_FRAMES_MAX)
 //! frames of a stream and returns credit as it passes them on. Every frame costs credit, replies
@@ -34,8 +38,9 @@
 //! Progress: a client may request the progress of its stream. It gets one answer, with watch id -1,
 //! as soon as every watch of the stream is synced and the revision has reached every requested
 //! start. Until then one request is kept (etcd drops it, and the client must ask again). A canceled
-//! watch whose id is still held delays the answer; a stream without watches gets none. A stream
-//! that its member sends away ends after one notification for each synced watch.
+//! watch whose id is still held delays the answer; a stream without watches gets none. A member
+//! that cannot serve sends its clients to other members: it ends each stream after one progress
+//! notification for each synced watch.
 //!
 //! Invariants
 //! - A watch gets each event of its range, from its start, that its filters let pass: once, in
@@ -49,8 +54,8 @@
 //! - Frames of a stream not yet taken are never more than its credit and one response's fragments.
 //!
 //! Permissions: the caller checks them when a watch is created, and calls [`Hub::check`] when they
-//! change. A watch that loses its permission is behind from then on, and its next turn tells its
-//! client why it ends: no event that is applied later reaches it.
+//! change. A watch that loses its permission is behind from then on, and is canceled, with the
+//! reason, when its turn to catch up comes: no event that is applied later reaches it.
 //!
 //! Deliberately absent: a thread or timer that looks for slow watchers.
 //!

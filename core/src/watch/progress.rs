@@ -1,7 +1,9 @@
 //! Progress notifications of single watches and of whole streams.
 //!
 //! A notification promises that the client has got every event up to its revision. A stream is
-//! *sent away* when this member cannot serve it, and its client is to resume at another one.
+//! *sent away* when this member cannot serve it, and its client is to resume at another one. The
+//! *hub* holds all watch streams of the member. A *tick* is an expiry of a stream's progress timer.
+//! A stream *has room* if flow control allows another response (a *frame*).
 
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -15,14 +17,14 @@ use crate::time::{Duration, Time, Wake};
 /// The reason in the last frame of a stream that is sent away.
 const SENT_AWAY: &str = "this member cannot serve";
 
-/// Whether this frame ends a stream that is [sent away](Hub::send_away). A shell sends an error in
-/// its place: clients resume their watches after an error, and not after a cancellation.
+/// Whether this frame ends a stream that is [sent away](Hub::send_away). The I/O layer sends an
+/// error in its place: clients resume their watches after an error, and not after a cancellation.
 pub fn is_sent_away(frame: &quorate_proto::etcdserverpb::WatchResponse) -> bool {
     frame.canceled && frame.cancel_reason == SENT_AWAY
 }
 
 impl Watcher {
-    /// Whether it has begun, and has got all events up to the hub's revision.
+    /// Whether the watcher's start revision is reached, and it has been sent all events so far.
     fn is_current(&self, revision: Revision) -> bool {
         self.sync_state == SyncState::Synced && self.start <= revision
     }
@@ -104,7 +106,8 @@ impl Hub {
         self.answer_progress(id);
     }
 
-    /// Answers a progress request if that is due; called whenever it may have become due.
+    /// Answers the stream's pending progress request, unless the answer must still wait. Called
+    /// after every change that may end that wait.
     pub(super) fn answer_progress(&mut self, id: StreamId) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         if !stream.progress_requested {
@@ -150,7 +153,8 @@ impl Hub {
                 return self.end(id, SENT_AWAY);
             };
             stream.told_up_to = Some(Bound::Excluded(watch));
-            // Node's client fails on one notification for the whole stream.
+            // Each watch gets its own notification, because the Node.js client fails on one for the
+            // whole stream.
             if self.watchers.get(slot).is_some_and(|watcher| watcher.is_current(self.revision)) {
                 let frame = self.header.progress(watch, self.revision);
                 self.push(id, frame);

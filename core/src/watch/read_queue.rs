@@ -6,7 +6,8 @@
 //! ```
 //!
 //! A *slice* is the run of revisions that a watcher which is behind gets in one turn. A *step* is
-//! one call of [`Hub::step`].
+//! one call of [`Hub::step`]. The *hub* holds all watch streams of the member, and the *shell* is
+//! the program around the core that does the I/O.
 //!
 //! Watchers stay in their stream's queue meanwhile. So they can end, or lose their permission, as
 //! at any other time, and their slices are then dropped.
@@ -28,7 +29,8 @@ use crate::error::StorageFault;
 use crate::history::History;
 use crate::ids::{Revision, StreamId};
 
-/// The watchers in one read. Many quiet ones, as after a client's reconnection, share a read.
+/// About the most watchers in one read. It is high so that many watchers with few events, as after
+/// a client's reconnection, share a read.
 const WATCHERS_MAX: usize = 256;
 
 /// The streams that wait for the store.
@@ -60,15 +62,17 @@ impl Hub {
 
     /// Queues a stream whose turn has come, if its next watcher needs the store.
     pub(super) fn defer_to_history_read(&mut self, id: StreamId) -> bool {
-        let is_deferred = self.read_queue.is_enabled && self.store_readers(id).next().is_some();
+        let is_deferred =
+            self.read_queue.is_enabled && self.watchers_needing_store(id).next().is_some();
         if is_deferred {
             self.read_queue.streams.push_back(id);
         }
         is_deferred
     }
 
-    /// A stream's next watchers, as long as they need the store. None if the stream has no room.
-    fn store_readers(&self, id: StreamId) -> impl Iterator<Item = (u64, Cursor)> {
+    /// The watchers at the front of a stream's queue, up to the first that needs no read of the
+    /// store. Empty if the stream has no room for another response.
+    fn watchers_needing_store(&self, id: StreamId) -> impl Iterator<Item = (u64, Cursor)> {
         let stream = self.streams.get(&id).filter(|stream| stream.has_room());
         stream.into_iter().flat_map(|stream| &stream.behind).map_while(|(turn, slot)| {
             let watcher = self.watchers.get(*slot)?;
@@ -87,7 +91,7 @@ impl Hub {
             return None;
         }
         let watchers_each = WATCHERS_MAX.div_ceil(queued.len());
-        let watchers_of = |id| Vec::from_iter(self.store_readers(id).take(watchers_each));
+        let watchers_of = |id| Vec::from_iter(self.watchers_needing_store(id).take(watchers_each));
         let plan = Plan {
             view: Box::new(view.clone()),
             cache: self.history_cache.clone(),
@@ -98,7 +102,8 @@ impl Hub {
         Some(self.read_queue.running.insert(HistoryRead(Arc::new(plan))).clone())
     }
 
-    /// Makes the last read count for nothing. Its streams stay queued for the next one.
+    /// Discards the result of the running or the last read. Its streams stay queued for the next
+    /// one.
     pub(crate) fn outdate_history_read(&mut self) {
         self.read_queue.is_outdated = self.read_queue.running.is_some();
         self.read_queue.unsent.clear();
@@ -138,7 +143,7 @@ impl Hub {
     fn send_turn(&mut self, turn: WatcherRead, compacted: Revision) -> Result<(), StorageFault> {
         match (self.take_watcher_of(&turn), turn.read) {
             (Some(slot), read) => self.end_turn(slot, read, compacted),
-            // The store is damaged, whoever has wanted the slice.
+            // A storage fault is reported even if the watcher no longer needs the slice.
             (None, Err(SliceError::Fault(fault))) => Err(fault),
             (None, _) => Ok(()),
         }

@@ -1,5 +1,5 @@
-//! The newest revisions, in memory: watchers that only waited for credit, or came a moment late,
-//! catch up from here without touching the store, and all share the same events.
+//! The newest revisions, in memory: watchers that only waited for flow control, or came a moment
+//! late, catch up from here without touching the store, and all share the same events.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -92,7 +92,7 @@ impl RecentChanges {
         (events, reached, records)
     }
 
-    /// `revision` is the last one that went through the hub.
+    /// `revision` is the last revision that was applied.
     pub(super) fn check_invariants(&self, revision: Revision, now: Time) {
         let count = self.changes.len();
         let bytes = self.bytes;

@@ -1,4 +1,4 @@
-//! The responses a stream carries.
+//! Builds the responses (*frames*) of a watch stream, and splits large ones into fragments.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -76,14 +76,19 @@ impl HeaderFields {
         self.frame(NO_WATCH, revision)
     }
 
-    /// Events.
-    pub(super) fn events(&self, id: WatchId, at: Revision, events: Vec<Event>) -> WatchResponse {
-        WatchResponse { events, ..self.frame(id, at) }
+    /// Carries events of one watch.
+    pub(super) fn events(
+        &self,
+        id: WatchId,
+        header_revision: Revision,
+        events: Vec<Event>,
+    ) -> WatchResponse {
+        WatchResponse { events, ..self.frame(id, header_revision) }
     }
 }
 
-/// Bytes a frame takes in memory, not counting what it shares with its stream. The shell uses this
-/// too, to decide when to return credit.
+/// Bytes a frame takes in memory, not counting what it shares with its stream. The I/O layer uses
+/// this too, for the flow control of the stream.
 pub fn frame_bytes(frame: &WatchResponse) -> usize {
     let kv_bytes =
         |kv: &Option<KeyValue>| kv.as_ref().map_or(0, |kv| kv.key.len() + kv.value.len());
@@ -136,9 +141,9 @@ mod tests {
             let kv = KeyValue { key: Bytes::from_static(b"k"), value, ..Default::default() };
             Event { kv: Some(kv), ..Default::default() }
         };
-        let key_metadata =
+        let header_fields =
             HeaderFields { cluster: ClusterId(1), member: MemberId(2), term: Term(3) };
-        key_metadata.events(WatchId(7), Revision(9), value_bytes.iter().map(event).collect())
+        header_fields.events(WatchId(7), Revision(9), value_bytes.iter().map(event).collect())
     }
 
     fn shape(parts: &[WatchResponse]) -> Vec<(usize, bool)> {

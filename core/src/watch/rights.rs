@@ -1,4 +1,7 @@
 //! Watches end when their users lose the right to read their keys.
+//!
+//! The *hub* holds all watchers of the member. A *synced* watcher gets events as they are applied.
+//! A watcher that is *behind* waits in its stream's catch-up queue.
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
@@ -21,11 +24,12 @@ impl Hub {
         &mut self,
         check: impl Fn(&Arc<str>, (&Bytes, &Bytes)) -> Result<(), &'static str>,
     ) {
-        let ask = |(user, keys): PermissionQuery<'_>| check(user, keys).err();
+        let denial_of = |(user, keys): PermissionQuery<'_>| check(user, keys).err();
         let mut synced: Vec<Slot> = Vec::new();
         for (slot, watcher) in self.watchers.iter_mut() {
             let (key, range_end) = watcher.keys.to_pair();
-            watcher.revoked = watcher.revoked.or_else(|| ask((&watcher.user, (&key, &range_end))));
+            watcher.revoked =
+                watcher.revoked.or_else(|| denial_of((&watcher.user, (&key, &range_end))));
             if watcher.revoked.is_some() && watcher.sync_state == SyncState::Synced {
                 synced.push(slot);
             }
@@ -40,14 +44,15 @@ impl Hub {
             let Some(RequestUnion::CreateRequest(create)) = &request.request_union else {
                 return None;
             };
-            let reason = ask((user, (&create.key, &create.range_end)))?;
+            let reason = denial_of((user, (&create.key, &create.range_end)))?;
             Some(Message::Refused(reason.to_string()))
         };
         self.streams.values_mut().for_each(|stream| stream.messages.replace(refuse));
     }
 
-    /// Ends a watch, already out of its queue, if it was revoked. As after a compaction, it keeps
-    /// its id until the client cancels it.
+    /// Cancels a watch that was taken from the catch-up queue, if its permission was revoked;
+    /// returns whether it was. As after a compaction, the watch keeps its id until the client
+    /// cancels it.
     pub(super) fn end_revoked(&mut self, slot: Slot) -> bool {
         let Some(watcher) = self.watchers.get_mut(slot) else { return false };
         let Some(reason) = watcher.revoked else { return false };

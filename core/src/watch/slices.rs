@@ -1,8 +1,9 @@
-//! Reads the next slice of events for a watcher that is behind. It changes nothing in the hub, so
-//! it can run on any thread.
+//! Reads the next slice of events for a watcher that is behind. A *slice* covers a bounded run of
+//! revisions. Reading one changes no watcher or stream, so it can run on any thread.
 //!
 //! The newest events are in memory. Before those, a watcher whose keys seldom change reads only its
-//! own records, which the index finds. The others share slices of the whole history.
+//! own records, which a *search* of the store's key index finds. Other watchers *scan* the changes
+//! of all keys, and share these reads through a cache.
 
 use alloc::collections::BTreeMap;
 use alloc::collections::btree_map::Entry;
@@ -21,14 +22,15 @@ use crate::history::{History, KeyRange, ReadError, Span};
 use crate::ids::Revision;
 use crate::limits::CATCH_UP_BYTES_MAX;
 
-/// Slices that a watcher scans after the index was of no use. Keys that have changed often will go
-/// on to do so, and a search that is given up costs more than a slice.
+/// The number of slices that are read by scanning after a search was abandoned, before a search is
+/// tried again. Keys that have changed often will keep changing, and an abandoned search costs more
+/// than a scan.
 const SCANS_AFTER_SEARCH: u8 = 32;
 /// Bytes of previous values after which a slice takes no further revision. They can be much larger
 /// than the records of the slice, such as those of deletions.
 const PREVIOUS_BYTES_MAX: usize = 2 * CATCH_UP_BYTES_MAX;
 
-/// All that decides a watcher's next slice.
+/// The fields of a watcher that determine its next slice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cursor {
     keys: KeyRange,
@@ -50,7 +52,7 @@ pub(super) struct Slice {
     pub(super) events: Vec<Event>,
     /// The first revision not read.
     pub(super) reached: Revision,
-    /// Number of records it cost.
+    /// The number of records examined, which counts against the catch-up budget.
     pub(super) records: usize,
     /// The watcher's next [`scans_left`](Watcher::scans_left).
     pub(super) scans_left: u8,
@@ -75,13 +77,13 @@ impl From<ReadError> for SliceError {
 /// Reads slices for one watcher after the other.
 pub(super) struct SliceReader<'a> {
     pub(super) history: &'a dyn History,
-    /// Only the hub's own thread has them.
+    /// The newest revisions in memory; `None` in a read that runs on another thread.
     pub(super) recent: Option<&'a RecentChanges>,
     pub(super) cache: &'a mut HistoryCache,
     /// The last revision that may be read.
     pub(super) until: Revision,
     pub(super) budget: StepBudget,
-    /// The values before the events of that revision and key, for all watchers that want them.
+    /// Caches the `prev_kv` of events, by revision and key, for all watchers that want it.
     pub(super) previous: BTreeMap<(Revision, Bytes), Option<KeyValue>>,
 }
 
@@ -113,7 +115,7 @@ impl SliceReader<'_> {
         }
     }
 
-    /// Finds the events by the index. Returns `None` if a shared slice is cheaper.
+    /// Finds the events through the store's key index. Returns `None` if a scan is cheaper.
     fn search(&self, cursor: &Cursor) -> Result<Option<Slice>, ReadError> {
         let span = Span {
             from: cursor.next,

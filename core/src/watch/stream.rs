@@ -1,4 +1,9 @@
 //! One client's stream: its watches, its credit, its queues.
+//!
+//! A *frame* is one `WatchResponse`. The *shell*, which does the I/O, first *takes* a frame and
+//! later *passes it on* to the client. *Credit* is the number of frames that the shell can still
+//! take: taking a frame costs one, and passing it on returns it. The *hub* owns all streams. A
+//! watcher is *synced* if it has been sent all events so far, and *behind* while it catches up.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -37,7 +42,7 @@ pub(super) struct Stream {
     pub(super) ids: BTreeMap<WatchId, Slot>,
     /// How many of them are synced.
     pub(super) synced: usize,
-    /// Watchers that catch up, by turn.
+    /// The catch-up queue: watchers that are behind, by a sequence number (their *turn*).
     pub(super) behind: BTreeMap<u64, Slot>,
     /// Whether the client's last progress request is unanswered.
     pub(super) progress_requested: bool,
@@ -51,7 +56,8 @@ pub(super) struct Stream {
     pub(super) is_ready: bool,
     /// Whether it is in the hub's list of streams with watchers to catch up, or waits for a read.
     pub(super) is_running: bool,
-    /// Set while its client is sent away: the watches after this bound still lack their progress.
+    /// Set while the stream is being ended so that its client resumes at another member. The
+    /// watches with ids after this bound have not been sent their last progress notification yet.
     pub(super) told_up_to: Option<Bound<WatchId>>,
     /// Whether the hub ended it.
     pub(super) is_ended: bool,
@@ -114,7 +120,7 @@ impl Messages {
         Some(message)
     }
 
-    /// Replaces each message for which `other` returns another.
+    /// Replaces each message for which `other` returns a replacement.
     pub(super) fn replace(&mut self, other: impl Fn(&Message) -> Option<Message>) {
         for message in &mut self.waiting {
             if let Some(other) = other(message) {
@@ -224,9 +230,12 @@ impl Stream {
 
     pub(super) fn check_invariants(&self, id: StreamId) {
         let Self { credit, frames, held, messages, .. } = self;
-        let granted = credit + held.len();
-        let made = self.frames_max + frames.len();
-        assert_eq!(granted, made, "the credit of stream {id} and its frames do not add up");
+        let credit_and_unpassed = credit + held.len();
+        let limit_and_untaken = self.frames_max + frames.len();
+        assert_eq!(
+            credit_and_unpassed, limit_and_untaken,
+            "the credit of stream {id} and its frames do not add up"
+        );
         let bytes: usize = held.iter().sum();
         assert_eq!(bytes, self.held_bytes, "stream {id} miscounts the bytes of its frames");
         let bytes: usize = messages.waiting.iter().map(Message::bytes).sum();

@@ -1,5 +1,8 @@
 //! Slows down catching up while other requests are served.
 //!
+//! A watcher that is behind catches up in *slices*, which are bounded runs of revisions. A *step*
+//! reads slices until its budget is used up.
+//!
 //! ```text
 //! idle:          slice slice slice slice             large ones, without a pause
 //! busy:          s          s          s             small ones, a pause after each
@@ -8,8 +11,8 @@
 //!
 //! A slice is read between two other inputs, so a write waits for a small one at most; the pauses
 //! leave the machine to other requests. The more watchers are behind, the shorter the pause, so
-//! that each of them makes progress, however many there are. No write waits for a read that the
-//! shell runs apart, so its slices are always large.
+//! that each of them makes progress, however many there are. No write waits for a read that runs on
+//! another thread, so the slices of such a read are always large.
 
 use crate::limits::{
     CATCH_UP_BYTES_MAX, CATCH_UP_RECORDS_MAX, CATCH_UP_REVISIONS_MAX, CATCH_UP_SMALL_BYTES_MAX,
@@ -28,6 +31,7 @@ const IDLE_AFTER: Duration = Duration::from_millis(10);
 pub(super) struct CatchUpThrottle {
     served_at: Option<Time>,
     next: Time,
+    /// Whether the simulator has cut the budget to one record, so that it is reached often.
     is_tiny: bool,
 }
 
@@ -74,7 +78,7 @@ impl CatchUpThrottle {
     }
 
     /// Returns the budget of the step at `now`, or `None` if it is too early; `behind` is the
-    /// number of watchers it is for.
+    /// number of watchers that are catching up.
     pub(super) fn take(&mut self, now: Time, behind: usize) -> Option<StepBudget> {
         if now < self.next {
             return None;

@@ -1,4 +1,8 @@
 //! One watch: its options and its progress.
+//!
+//! The *hub* owns all watchers of a member. A *synced* watcher has been sent all events so far. A
+//! watcher that is *behind* waits in its stream's catch-up queue. Whenever it reaches the front, it
+//! is sent one *slice*: its events from a bounded run of revisions.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -11,7 +15,7 @@ use quorate_proto::mvccpb::event::EventType;
 use crate::history::KeyRange;
 use crate::ids::{Revision, StreamId, WatchId};
 
-/// A watcher's place in the hub. Places of removed watchers are reused.
+/// A watcher's position in `Slots`. The slots of removed watchers are reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Slot(pub(super) u32);
 
@@ -23,17 +27,21 @@ pub(super) struct Watcher {
     pub(super) keys: KeyRange,
     /// The user that created it; empty if none was named.
     pub(super) user: Arc<str>,
-    /// Why that user lost the permission, if so: the watch ends at its next turn.
+    /// Why that user lost the permission, if so. The watch is then canceled when it reaches the
+    /// front of the catch-up queue.
     pub(super) revoked: Option<&'static str>,
     /// The revision it asked to start from; 0 for "now".
     pub(super) start: Revision,
-    /// The first revision it was not sent. For a synced watcher merely a lower bound.
+    /// The first revision that the watcher has not been sent. For a synced watcher this is only a
+    /// lower bound, because revisions that change none of its keys do not advance it.
     pub(super) next: Revision,
     pub(super) options: WatchOptions,
     pub(super) sync_state: SyncState,
     /// Whether no events were sent since the last progress tick.
     pub(super) is_idle: bool,
-    /// Slices that it takes from the whole history before the index is searched for it again.
+    /// How many more slices are read by scanning the changes of all keys. At 0, the next slice is
+    /// first looked up in the store's key index, which is cheaper only if the watched keys seldom
+    /// change.
     pub(super) scans_left: u8,
 }
 
@@ -50,9 +58,10 @@ pub(super) struct WatchOptions {
 /// How a watcher gets changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SyncState {
-    /// Directly: it is in the index.
+    /// As they are applied: the hub finds the watcher in its index of synced watchers.
     Synced,
-    /// By catching up, at this turn of its stream.
+    /// By catching up. The number is the watcher's key in its stream's catch-up queue,
+    /// `Stream::behind`, where the lowest number is served first.
     Behind(u64),
     /// Not at all: a compaction or a revoked permission ended it. It still holds its id.
     Canceled,
@@ -111,13 +120,13 @@ impl Slots {
         self.watchers.get_mut(slot.0 as usize)?.as_mut()
     }
 
-    /// All of them, in order of their slots.
+    /// All watchers, in the order of their slots.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (Slot, &mut Watcher)> {
         let numbered = (0u32..).map(Slot).zip(&mut self.watchers);
         numbered.filter_map(|(slot, watcher)| Some((slot, watcher.as_mut()?)))
     }
 
-    /// How many there are.
+    /// The number of watchers.
     pub(super) fn len(&self) -> usize {
         self.watchers.len() - self.free.len()
     }

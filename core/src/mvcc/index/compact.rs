@@ -1,4 +1,9 @@
-//! Compaction of the index. A *sweep* is one bounded step of it, which the next one continues.
+//! Compaction of the key index, in *sweeps*: each does a bounded amount of work, and returns the
+//! key at which the next one continues.
+//!
+//! A sweep first scans the tree for obsolete versions, and then removes them. The tree is
+//! copy-on-write: its nodes are shared with *views*, the immutable snapshots that readers hold. A
+//! *row* is the stored record of one version.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -10,7 +15,7 @@ use super::tree::Node;
 use super::walk::Bounds;
 use crate::schema::{RevisionKey, RowKey};
 
-/// The result of a slice of compaction.
+/// The result of one sweep.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Swept {
     /// Rows to remove, key by key.
@@ -22,24 +27,24 @@ pub struct Swept {
 /// A key with versions to remove, and the first one to keep (`None`: all are removed).
 pub(in crate::mvcc) struct KeyCompaction {
     pub(in crate::mvcc) key: Vec<u8>,
-    /// The number of rows that it removes.
+    /// The number of this key's rows that are removed.
     pub(in crate::mvcc) rows: usize,
     keep: Option<RevisionKey>,
 }
 
-/// A walk over keys that may have something to remove.
+/// The read-only first phase of a sweep, which collects the versions to remove.
 struct CompactionScan {
     compacted: i64,
     work_left: usize,
     rows: Vec<RowKey>,
-    cuts: Vec<KeyCompaction>,
+    compactions: Vec<KeyCompaction>,
     next: Option<Vec<u8>>,
 }
 
 impl Index {
     /// Removes the versions that reads at `compacted` and later do not need, from key `from` on.
-    /// Keys visited and rows removed are no more than `work_max` together; keys unchanged since
-    /// they were last swept cost nothing.
+    /// Each key visited and each row removed costs one unit of `work_max`. Keys that no compaction
+    /// can shorten are skipped at no cost.
     pub fn sweep(&mut self, from: &[u8], compacted: i64, work_max: usize) -> Swept {
         self.sweep_keys(from, compacted, work_max).0
     }
@@ -52,21 +57,22 @@ impl Index {
         work_max: usize,
     ) -> (Swept, Vec<KeyCompaction>) {
         let rows = Vec::new();
-        let cuts = Vec::new();
+        let compactions = Vec::new();
+        // One key and one of its rows are the least with which a sweep makes progress.
         let work_left = work_max.max(2);
-        let mut search = CompactionScan { compacted, work_left, rows, cuts, next: None };
+        let mut search = CompactionScan { compacted, work_left, rows, compactions, next: None };
         if self.summary.is_compactable {
             let bounds = Bounds { from: Some(from), until: None };
             let _ = self.root.search(bounds, &mut search);
         }
         // The scan only reads, so that nodes which views share are copied only if they change.
-        for cut in &search.cuts {
-            Arc::make_mut(&mut self.root).cut(&cut.key, cut.keep);
+        for compaction in &search.compactions {
+            Arc::make_mut(&mut self.root).cut(&compaction.key, compaction.keep);
         }
-        if !search.cuts.is_empty() {
+        if !search.compactions.is_empty() {
             self.shrink_root();
         }
-        (Swept { removed: search.rows, next: search.next }, search.cuts)
+        (Swept { removed: search.rows, next: search.next }, search.compactions)
     }
 
     /// Removes roots with a single child, and recomputes the summary.
@@ -89,7 +95,7 @@ impl Node {
         match self {
             Self::Leaf(leaf) => {
                 for place in start..end {
-                    search.look_at(leaf.keys.get(place), &leaf.histories[place])?;
+                    search.visit_key(leaf.keys.get(place), &leaf.histories[place])?;
                 }
             }
             Self::Branch(branch) => {
@@ -105,11 +111,11 @@ impl Node {
 }
 
 impl CompactionScan {
-    fn look_at(&mut self, key: &[u8], history: &History) -> ControlFlow<()> {
+    fn visit_key(&mut self, key: &[u8], history: &History) -> ControlFlow<()> {
         if !history.is_compactable() {
             return ControlFlow::Continue(());
         }
-        // The key costs 1; without budget for a row as well, there would be no progress.
+        // Visiting the key costs one unit, and removing its first row costs another.
         if self.work_left < 2 {
             self.next = Some(key.to_vec());
             return ControlFlow::Break(());
@@ -124,8 +130,8 @@ impl CompactionScan {
         let first_remaining = history.rows_before(keep, self.work_left, &mut self.rows);
         let rows = self.rows.len() - rows_before;
         self.work_left -= rows;
-        self.cuts.push(KeyCompaction { key: key.to_vec(), rows, keep: first_remaining });
-        // The budget ended within this key's history, so the next step begins with the same key.
+        self.compactions.push(KeyCompaction { key: key.to_vec(), rows, keep: first_remaining });
+        // The budget ended within this key's history, so the next sweep begins with the same key.
         if first_remaining.is_some_and(|first_remaining| first_remaining < keep) {
             self.next = Some(key.to_vec());
             return ControlFlow::Break(());

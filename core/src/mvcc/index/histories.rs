@@ -1,12 +1,13 @@
-//! The histories of a leaf, in chunks: changing a history copies its chunk and shares the others.
+//! A *history* is the list of one key's versions. A leaf of the key index keeps its histories in
+//! copy-on-write chunks: changing a history copies its chunk and shares the others.
 //!
 //! ```text
 //!   keys      a b c d e f g   h i j k l m n   o p
 //!   chunks   [. . . . . . .] [. . . . . . .] [. . - - - - -]      -: unused
 //! ```
 //!
-//! Each history points to its older versions, so that a copy of all of them would touch as many
-//! places in memory as the leaf has keys.
+//! Each history points to its older versions, so without chunks, copying a leaf would update one
+//! reference count for each of its keys, all in different places in memory.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -1,4 +1,7 @@
 //! The versions of one key.
+//!
+//! As in etcd, a *generation* is one life of the key: from the put that creates it to the
+//! *tombstone* that deletes it. A *main revision* is what clients call a revision.
 
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -18,7 +21,7 @@ pub struct Version {
 }
 
 impl Version {
-    /// The number of a deletion.
+    /// The value of `number` that marks a deletion.
     pub const TOMBSTONE: i64 = -1;
 
     /// A deletion.
@@ -26,7 +29,7 @@ impl Version {
         Self { at, created: 0, number: Self::TOMBSTONE }
     }
 
-    /// The put at `at` after `before`.
+    /// The version that a put at revision `at` creates, given the key's previous version.
     pub const fn put(at: RevisionKey, before: Option<Self>) -> Self {
         match before {
             Some(before) if before.is_live() => {
@@ -192,7 +195,8 @@ impl History {
         (!ended).then_some(visible)
     }
 
-    /// No compaction up to `swept` has anything left to remove. `visit` gets each version.
+    /// Checks the history, and that no compaction up to revision `swept` has anything left to
+    /// remove. `visit` gets each version.
     pub(super) fn check_invariants(&self, swept: i64, visit: &mut dyn FnMut(&Version)) {
         let mut last: Option<Version> = None;
         let mut check = |version: &Version| {

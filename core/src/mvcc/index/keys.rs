@@ -1,7 +1,8 @@
 //! Sorted byte strings, packed end to end: one allocation for a node's keys.
 //!
-//! A search compares the common prefix once, then the next 8 bytes of each key as a number. It
-//! reads few cache lines: those of the numbers, and in most cases a single string.
+//! A search compares the common prefix once, then the next 8 bytes of each key as a number, called
+//! the key's *opening*. It reads few cache lines: those of the numbers, and in most cases a single
+//! string.
 //!
 //! ```text
 //!   bytes     /registry/pods/a1/registry/pods/b/registry/pods/b2
@@ -181,7 +182,7 @@ impl Keys {
         self.note_all();
     }
 
-    /// All keys are at or above `from`, and below `until`.
+    /// Checks that all keys are at or above `from`, and below `until`.
     pub(super) fn check_invariants(&self, from: &[u8], until: Option<&[u8]>) {
         let sizes = (self.openings.len(), self.bytes.len());
         assert_eq!(sizes, (self.len(), self.start(self.len())), "packed keys differ in length");

@@ -1,11 +1,12 @@
 //! The key index: which keys exist, and when each of them changed.
 //!
-//! A persistent, counted B-tree. A clone is one reference; changing a tree whose nodes a clone
-//! still holds copies the nodes on one path, and nothing else is ever copied or locked. Nodes are
-//! packed: a leaf is one buffer with its keys and a few arrays with their histories, so that a key
-//! costs about 75 bytes beyond itself and scans run over plain memory. Keys, separators and each of
-//! those arrays are shared separately, so that a new revision of a known key copies one of the
-//! arrays and nothing else.
+//! A copy-on-write B-tree in which each child has a summary of its subtree. A key's *history* is
+//! the list of its versions, and a key is *live* if its newest version is no deletion. A clone of
+//! the tree is one reference; changing a tree whose nodes a clone still holds copies the nodes on
+//! one path, and nothing else is ever copied or locked. Nodes are packed: a leaf is one buffer with
+//! its keys and a few arrays with their histories, so that a key costs about 75 bytes beyond itself
+//! and scans run over plain memory. Keys, separators and each of those arrays are shared
+//! separately, so that a new revision of a known key copies one of the arrays and nothing else.
 //!
 //! ```text
 //!            [ g | p ]          separators: the shortest that tell neighbours apart

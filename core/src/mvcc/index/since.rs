@@ -1,4 +1,5 @@
-//! Finds the next changes of some keys without reading those of all others.
+//! Finds the changes to a range of keys since a revision, from the key index alone. Subtrees
+//! without newer changes are skipped.
 
 use alloc::collections::BTreeMap;
 use core::ops::ControlFlow;
@@ -10,7 +11,7 @@ use super::walk::Bounds;
 use crate::history::KeyRange;
 use crate::schema::RevisionKey;
 
-/// Number of keys and versions after which a search is given up.
+/// A search is abandoned after it has visited this many keys and versions.
 const WORK_MAX: usize = 4_096;
 
 /// All changes of some keys in a span of revisions.
@@ -26,8 +27,9 @@ pub struct Since<'a> {
 }
 
 impl Index {
-    /// Returns the changes of main revisions `from..=until`, or of fewer if there are more than
-    /// `changes_max`; never a part of a revision. `None` if too many of the keys have changed.
+    /// Returns the changes of main revisions `from..=until`, or of fewer revisions if there are
+    /// more than `changes_max` changes. A revision is never split. `None` if too many of the keys
+    /// have changed.
     pub fn since(
         &self,
         range: &KeyRange,
@@ -38,7 +40,7 @@ impl Index {
         let flow = match range {
             KeyRange::One(key) => {
                 self.root.entry(key).map_or(ControlFlow::Continue(()), |(leaf, place)| {
-                    since.look_at(leaf.keys.get(place), &leaf.histories[place])
+                    since.collect_changes(leaf.keys.get(place), &leaf.histories[place])
                 })
             }
             _ => since.walk(&self.root, Bounds::of(range)),
@@ -51,8 +53,9 @@ impl<'a> Since<'a> {
     fn walk(&mut self, node: &'a Node, bounds: Bounds<'_>) -> ControlFlow<()> {
         let (start, end) = node.span(bounds);
         match node {
-            Node::Leaf(leaf) => (start..end)
-                .try_for_each(|place| self.look_at(leaf.keys.get(place), &leaf.histories[place])),
+            Node::Leaf(leaf) => (start..end).try_for_each(|place| {
+                self.collect_changes(leaf.keys.get(place), &leaf.histories[place])
+            }),
             Node::Branch(branch) => (start..=end).try_for_each(|place| {
                 let child = &branch.children[place];
                 match child.summary.newest < self.from {
@@ -63,7 +66,7 @@ impl<'a> Since<'a> {
         }
     }
 
-    fn look_at(&mut self, key: &'a [u8], history: &History) -> ControlFlow<()> {
+    fn collect_changes(&mut self, key: &'a [u8], history: &History) -> ControlFlow<()> {
         self.work += 1;
         let _ = history.visit(RevisionKey::first_of(self.from), &mut |version| {
             if version.at.main > self.until || self.work > WORK_MAX {

@@ -1,8 +1,9 @@
 //! The nodes of the key index, a copy-on-write B+ tree, and how they split and merge.
 //!
 //! A leaf holds keys, each with its *history*: the list of its versions. To *push* is to append
-//! versions, and to *cut* is to remove the oldest ones. Views share nodes, so a change copies the
-//! path to its leaf (`Arc::make_mut`). Each child has a [`Summary`], by which a walk skips it.
+//! versions, and to *cut* is to remove the oldest ones. Views (immutable snapshots for readers)
+//! share nodes, so a change copies the path to its leaf (`Arc::make_mut`). Each child has a
+//! [`Summary`], by which a walk skips it.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -37,7 +38,7 @@ pub(super) struct Leaf {
 
 #[derive(Clone)]
 pub(super) struct Branch {
-    /// One less than children.
+    /// The keys that separate neighbouring children: one fewer than there are children.
     pub(super) separators: Arc<Keys>,
     pub(super) children: Vec<Child>,
 }
@@ -230,8 +231,8 @@ impl Node {
         }
     }
 
-    /// The node has this summary, and only keys from `from` up to `until`. `visit` gets each
-    /// history. Returns the node's height.
+    /// Checks that the node has this summary, and only keys from `from` up to `until`. `visit` gets
+    /// each history. Returns the node's height.
     pub(super) fn check_invariants(
         &self,
         summary: Summary,

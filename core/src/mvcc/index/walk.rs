@@ -1,4 +1,7 @@
-//! Reads the tree.
+//! Lookups, counts and range scans in the B-tree of the key index.
+//!
+//! A *place* is a position among the keys of a leaf or the children of a branch. `main` is the
+//! revision to read at, and a key is *live* if it exists at that revision.
 
 use core::ops::ControlFlow;
 
@@ -29,7 +32,8 @@ impl<'b> Bounds<'b> {
         self.from.is_none() && self.until.is_none()
     }
 
-    /// The bounds for the child at `place`, of the children in `span`.
+    /// The bounds for the child at `place`. Only the first and the last child of `span` can have
+    /// keys outside the range, so the others need no bounds.
     pub(super) fn inside(self, place: usize, span: (usize, usize)) -> Self {
         Self {
             from: self.from.filter(|_| place == span.0),
@@ -96,8 +100,8 @@ impl Node {
         }
     }
 
-    /// Skips keys from `from` on, and subtracts them from `count`. Returns the key at which that is
-    /// used up. In the first and the last leaf, deleted keys count too.
+    /// Skips keys from `from` on, and subtracts them from `count`. Returns the key at which `count`
+    /// is used up. In the first and the last leaf, deleted keys count too.
     pub(super) fn skip(&self, from: Option<&[u8]>, count: &mut u64) -> Option<&[u8]> {
         let (start, end) = self.span(Bounds { from, until: None });
         match self {
@@ -163,9 +167,9 @@ impl<'a> Live<'a> {
 
     /// Identifies the records, if they are those of a whole leaf that has not changed since `main`.
     ///
-    /// No other records have the same name. The keys between the first and the last change only by
-    /// a put, which is then the newest, or by a deletion, which leaves fewer keys; neither is
-    /// undone while the records concerned exist.
+    /// The result is a cache key: no other set of records has the same one. The keys between the
+    /// first and the last change only by a put, which is then the newest, or by a deletion, which
+    /// leaves fewer keys; neither is undone while the records concerned exist.
     pub fn name(&self) -> Option<RecordSpan> {
         let Self { leaf, places, main } = *self;
         if places != (0, leaf.histories.len()) {

@@ -210,7 +210,7 @@ pub trait StateRead: Send + Sync {
     /// The value at `key`.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageFault>;
 
-    /// Like `get`, for a value that is hardly read again: not worth caching.
+    /// Like `get`, for a value that is unlikely to be read again, and so is not worth caching.
     fn get_once(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StorageFault> {
         self.get(table, key)
     }
@@ -259,8 +259,9 @@ pub trait StateRead: Send + Sync {
     }
 }
 
-/// Whether a list will ask for a record, given as key and value, among so many next ones. That
-/// number is the same in all calls for one [`StateRead::get_listed`].
+/// Takes a row's key, its value and a count. Returns whether the range that is being read will ask
+/// for that row within that many further records. The count is the same in all calls for one
+/// [`StateRead::get_listed`].
 pub type IsUpcoming<'a> = dyn FnMut(&[u8], &[u8], u64) -> bool + 'a;
 
 /// Identifies several records, as a cache key.
