@@ -253,8 +253,8 @@ impl fmt::Display for Advice {
             ),
             Self::StartVoters { labels } => write!(
                 f,
-                "waits for a leader, which needs most voters. Start {}, or repair the connection. \
-                 If a disk is gone for good, start an empty machine at its address",
+                "waits for a leader, which needs most voters. If that lasts, start {}, or repair \
+                 the connection. If a disk is gone for good, start an empty machine at its address",
                 labels.join(" and ")
             ),
             Self::StartHolder { label } => write!(

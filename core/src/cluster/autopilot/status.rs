@@ -261,8 +261,8 @@ impl Planner<'_> {
         }
         let why = self.contacts.failure_at(url)?;
         Some(format!(
-            "cannot reach {url}, which has asked to join: {why}. If it has ended, read its log. \
-             Otherwise open that port, or correct its --initial-advertise-peer-urls"
+            "cannot reach {url}, which has asked to join: {why}. If that lasts, read its log, \
+             open that port, or correct its --initial-advertise-peer-urls"
         ))
     }
 
