@@ -35,7 +35,7 @@ fn index(criterion: &mut Criterion) {
     let mut main = 2 + KEYS as i64;
     let mut n = 0;
     let mut next = || {
-        main = main + 1;
+        main += 1;
         n = (n + 1) % keys.len();
         (main, &keys[n])
     };

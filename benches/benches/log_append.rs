@@ -40,8 +40,8 @@ fn append(criterion: &mut Criterion) {
             bencher.iter(|| {
                 let cost = log.append(&[group_after(last, count)]).expect("appended");
                 assert!(!cost.sync_time.is_zero(), "it was synced");
-                last = last + count;
-                appends = appends + 1;
+                last += count;
+                appends += 1;
                 if appends % APPENDS_PER_CUT == 0 {
                     let index = LogIndex(last);
                     let metadata =

@@ -126,8 +126,8 @@ pub fn show_bytes(bytes: u64) -> String {
     let mut size = 1_u64;
     let mut unit = 0;
     while bytes / size >= 1_000 {
-        size = size * 1_000;
-        unit = unit + 1;
+        size *= 1_000;
+        unit += 1;
     }
     // Tenths of the unit, rounded. From 10 units on, only whole units are shown.
     let tenths = (u128::from(bytes) * 10 + u128::from(size) / 2) / u128::from(size);

@@ -10,7 +10,7 @@
 //!
 //! 1. It publishes the view of a drain before the answers of that drain reach clients, and before
 //!    its messages reach the replica. The answers and the messages may precede
-//!   [`StateOutput::Publish`] among the outputs.
+//!    [`StateOutput::Publish`] among the outputs.
 //! 2. It keeps the order of the store's reports, of which [`StateInput::Installed`] is one. No
 //!    `Stored`, `Synced` or `FilesRewritten` may be about a store that a snapshot has replaced.
 //! 3. It reports the newest batch that the store has. [`StateInput::Stored`] and

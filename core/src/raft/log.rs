@@ -242,7 +242,7 @@ impl Log {
             let follows = this.index == last.index + 1 && this.term >= last.term;
             assert!(follows, "the entry {this:?} follows {last:?} in the log");
             last = this;
-            bytes = bytes + size(entry);
+            bytes += size(entry);
             unapplied_bytes += if this.index > self.applied { size(entry) } else { 0 };
         }
         assert_eq!(

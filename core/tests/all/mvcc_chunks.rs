@@ -179,8 +179,8 @@ fn cached_chunks_equal_fresh_reads() {
             assert_eq!(read, view.range(&request).unwrap().kvs, "seed {seed}, turn {turn}");
         }
         let (made, given) = kv_store.memory.counts();
-        all_made = all_made + made;
-        all_given = all_given + given;
+        all_made += made;
+        all_given += given;
     }
     assert!(all_made > 500 && all_given > 1_000, "{all_made} made, {all_given} given again");
 }

@@ -135,7 +135,7 @@ impl History for Memory {
             if is_enough && kv.mod_revision != last {
                 return Ok(Revision(kv.mod_revision));
             }
-            seen = seen + 1;
+            seen += 1;
             last = kv.mod_revision;
             bytes += kv.key.len() + kv.value.len();
             if keys.contains(&kv.key) {

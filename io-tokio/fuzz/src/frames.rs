@@ -227,11 +227,11 @@ impl Client {
         let mut flags = end(0);
         let mut first = pieces[0].to_vec();
         if framing & 1 != 0 {
-            flags = flags | 0x20;
+            flags |= 0x20;
             first = [&[0; 5], &first[..]].concat();
         }
         if framing & 2 != 0 {
-            flags = flags | 0x08;
+            flags |= 0x08;
             first = [&[3], &first[..], &[0; 3]].concat();
         }
         self.frame(1, flags, number, &first);

@@ -55,7 +55,7 @@ fn percentile(buckets: &[Bucket]) -> Option<f64> {
             return Some(lower + (upper - lower) * rank / count);
         }
         lower = upper;
-        rank = rank - count;
+        rank -= count;
     }
     None
 }

@@ -175,11 +175,8 @@ pub(super) struct Leader {
 impl Leader {
     /// The first leader of timeline 1, whose revisions equal its indexes.
     pub(super) fn first(settings: Settings) -> Self {
-        let mut leads = Leadership::default();
-        leads.timeline = 1;
-        leads.term = 2;
-        leads.term_before = 1;
-        leads.since = 1;
+        let leads =
+            Leadership { timeline: 1, term: 2, term_before: 1, since: 1, ..Leadership::default() };
         let machine = Backup::new(settings);
         let backlog = Memory::default();
         Self { machine, backlog, leads, index: 0, revision: 0, skew_ms: 0, notices: Vec::new() }
@@ -223,8 +220,8 @@ impl Leader {
     /// Applies an entry, as the leader or as a follower.
     pub(super) fn apply(&mut self, bucket: &Memory, leads: Option<Leadership>) {
         let (now, time_ms) = self.tell_time(bucket);
-        self.index = self.index + 1;
-        self.revision = self.revision + 1;
+        self.index += 1;
+        self.revision += 1;
         let index = self.index;
         let revision = self.revision;
         let rows = [Self::row(VALUE, revision.unsigned_abs())].into();

@@ -127,8 +127,8 @@ mod tests {
             for round in 0..200 {
                 for (position, segment) in (0..).zip(&mut segments) {
                     let removed = segment.live * (40 + sample(1, 1, round, position) % 21) / 1_000;
-                    segment.live = segment.live - removed;
-                    segment.garbage = segment.garbage + removed;
+                    segment.live -= removed;
+                    segment.garbage += removed;
                 }
                 segments.extend(core::iter::repeat_n(full, count / 20));
                 added += (count / 20) as u64 * full.live;

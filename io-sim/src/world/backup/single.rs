@@ -179,8 +179,8 @@ impl<'a, F: Factory> SingleMember<'a, F> {
 
     /// Lets some time pass, and then runs all jobs that are due.
     pub(crate) fn pass(&mut self, objects: &Objects, ms: u64) {
-        self.now = self.now + Duration::from_millis(ms);
-        self.now_ms = self.now_ms + ms;
+        self.now += Duration::from_millis(ms);
+        self.now_ms += ms;
         let now = self.now;
         let now_ms = self.now_ms;
         let (Some(backup), Some(view)) = (&mut self.backup, &self.view) else { return };

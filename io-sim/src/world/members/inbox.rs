@@ -174,8 +174,8 @@ impl<I: Input> Inbox<I> {
         let (source, delay) = arrival.input.route();
         let count = self.counts.entry(arrival.input.kind()).or_default();
         let is_rare = *count < 2 + self.total / RARE_ONE_IN;
-        *count = *count + 1;
-        self.total = self.total + 1;
+        *count += 1;
+        self.total += 1;
         self.release(|hold| match delay {
             Delay::Any => hold.source == source && hold.is_usual,
             Delay::Usual => false,

@@ -247,7 +247,7 @@ impl Client {
             // The pause is randomized, so that readers that were throttled together do not retry
             // together.
             tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-            retries = retries + 1;
+            retries += 1;
             pause = PAUSE_MAX.min(pause * 2);
         }
     }

@@ -103,7 +103,7 @@ impl Trial {
             && parse(torn).get("event").is_some()
             && self.rng.random_bool(0.5)
         {
-            bytes = bytes + self.rng.random_range(1..torn.len() - 1);
+            bytes += self.rng.random_range(1..torn.len() - 1);
             rest = later;
         }
         self.shipped.extend(rest.concat());

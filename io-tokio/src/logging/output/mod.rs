@@ -188,7 +188,7 @@ impl Output {
         let whole = bytes - half.len() as u64;
         if is_half_object && self.file.set_len(whole).is_ok() {
             self.bytes = Some(whole);
-            self.cut_lines = self.cut_lines + 1;
+            self.cut_lines += 1;
             return Ok(());
         }
         // After a failure, the next line tries again.

@@ -107,8 +107,8 @@ pub(super) async fn send(
             return Err(reason);
         }
         tokio::time::sleep(pause).await;
-        idle_tries = idle_tries + 1;
-        pause = pause * 2;
+        idle_tries += 1;
+        pause *= 2;
         outcome = match prepare_resume(&context.dialer, urls, &mut header).await {
             Ok((channel, has_progress)) => {
                 if has_progress {

@@ -100,8 +100,8 @@ pub(crate) async fn undo(
     let mut written = steps.len();
     if flags.is_done {
         let refused = execute(client, session, &steps).await?;
-        written = written - refused;
-        conflicts = conflicts + refused;
+        written -= refused;
+        conflicts += refused;
     }
     let state = if flags.is_done { "put back" } else { "to put back" };
     let mut summary = format!("{state}: {written}, conflicts: {conflicts}");

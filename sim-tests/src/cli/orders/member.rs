@@ -256,7 +256,7 @@ impl Member {
 
     fn open(&mut self, id: u64, founders: u64) -> Result<(), Violation> {
         self.id = id;
-        self.boot = self.boot + 1;
+        self.boot += 1;
         self.applied = self.stored.clone();
         self.counted = self.stored.clone();
         // If the store had taken a snapshot before the crash and the log had not, the log restarts

@@ -417,7 +417,7 @@ impl Cluster {
     /// Ends a process. Its messages still arrive, except for snapshots, which need a running
     /// sender.
     fn crash(&mut self, world: &mut World, member: u64, written: usize) -> Result<(), Violation> {
-        world.faults = world.faults + 1;
+        world.faults += 1;
         world.has_crashed = true;
         for source in sources(member) {
             world.pop(source, world.inputs(source).count(), false);
@@ -449,7 +449,7 @@ impl Cluster {
 
     fn advance(&mut self, world: &mut World) -> Result<(), Violation> {
         let stage = SCRIPT[world.stage];
-        world.stage = world.stage + 1;
+        world.stage += 1;
         world.ticks = 0;
         match stage {
             Stage::Write | Stage::Change => {
@@ -550,7 +550,7 @@ impl Model for Cluster {
                 }
             }
             Action::CutOff(member) => {
-                world.faults = world.faults + 1;
+                world.faults += 1;
                 world.cut_off[slot(member)] = true;
             }
             Action::Tick => {

@@ -75,7 +75,7 @@ impl Host {
     /// Starts a process, always with the flags of an initial member of a new cluster.
     pub(super) fn start(&mut self, now: Time, number: u64) -> Result<(), Violation> {
         self.number = number;
-        self.boots = self.boots + 1;
+        self.boots += 1;
         let cluster = CLUSTER;
         let member = id_of(number);
         let peers = founders();
