@@ -1,4 +1,4 @@
-//! Clusters of the last release are upgraded member by member, under a checked load.
+//! Clusters of an older release are upgraded member by member, under a checked load.
 //!
 //! `QUORATE_MISTAKES_OLDER` names the program of that release. `.ci/release upgrade` builds it.
 
@@ -15,7 +15,7 @@ use crate::support::machines::Machines;
 use crate::support::offline::ctl;
 use crate::support::{Cluster, Member, Options, assert_eventually, program, wait_for};
 
-fn last_release() -> PathBuf {
+fn older_release() -> PathBuf {
     let Some(path) = std::env::var_os("QUORATE_MISTAKES_OLDER") else {
         ignore("QUORATE_MISTAKES_OLDER is not set");
     };
@@ -40,7 +40,7 @@ fn assert_members_understood_each_other(cluster: &Cluster) {
 
 #[test]
 fn rolling_upgrade_with_killed_leaders_loses_nothing() {
-    let mut cluster = Cluster::start_program(&last_release(), 3, &[]);
+    let mut cluster = Cluster::start_program(&older_release(), 3, &[]);
     let load = Load::start(&cluster.clients(), 16, Duration::from_millis(2));
     for number in 0..3 {
         load.wait_for_acks(300);
@@ -70,7 +70,7 @@ fn resize_at(machines: &Machines, leader: usize, before: u64, voters: u64) {
 
 #[test]
 fn rolling_upgrade_with_join_keeps_members_roster_and_writes() {
-    let older = last_release();
+    let older = older_release();
     let mut machines = Machines::new(3, 3, &[]);
     machines.cluster.members.iter_mut().for_each(|member| member.program.clone_from(&older));
     machines.start(&[0, 1, 2]);
@@ -93,7 +93,7 @@ fn rolling_upgrade_with_join_keeps_members_roster_and_writes() {
 
 #[test]
 fn member_learns_of_its_removal_from_the_other_release() {
-    for (removed, others) in [(last_release(), program()), (program(), last_release())] {
+    for (removed, others) in [(older_release(), program()), (program(), last_release())] {
         let options = Options::with_flags(&["--strict-reconfig-check=false"]);
         let mut cluster = Cluster::prepare(3, &options);
         cluster.members.iter_mut().for_each(|member| member.program.clone_from(&others));
@@ -105,7 +105,7 @@ fn member_learns_of_its_removal_from_the_other_release() {
 
 #[test]
 fn limits_wait_for_the_upgrade_and_reach_a_member_that_has_missed_them() {
-    let older = last_release();
+    let older = older_release();
     let mut cluster = Cluster::start(3);
     let url = cluster.members[0].url();
     let set = "limit set a --for-prefix /a/ --stored-bytes 1";
