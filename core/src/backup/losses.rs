@@ -6,10 +6,13 @@
 //! it has uploaded.
 //!
 //! ```text
-//!   segments     ---|---|   |---|   |---base
+//!   segments     ---|---|   |---|       |base
 //!   uploaded     ===============|
-//!                        lost    gap
+//!                        lost    never uploaded
+//!                       |----- gap -----|
 //! ```
+//!
+//! A gap may have holes of both kinds. It counts as a loss if any missing entry was once uploaded.
 //!
 //! A new leader sees only that no base leads to its segments, and marks its base as following a
 //! gap. The heartbeats of earlier leaders say which of the missing entries the bucket once had.
@@ -39,6 +42,7 @@ pub(super) fn spans_before<'a>(
 }
 
 /// Counts the losses for the leader's periodic check. Reads only the heartbeats around gaps.
+/// `listed` has the name of each heartbeat and the time when it was stored, in milliseconds.
 pub(super) fn count(
     bucket: &dyn Bucket,
     catalog: &Catalog,
@@ -66,6 +70,7 @@ fn between([before, after]: [&Span; 2]) -> Range<u64> {
     before.last().position.index..after.first().position.index
 }
 
+/// Whether a heartbeat shows that the bucket once had an entry that is now missing in `gap`.
 fn has_loss(
     catalog: &Catalog,
     heartbeats: &[Heartbeat],
@@ -83,14 +88,21 @@ fn has_loss(
         if heartbeat.uploaded.iter().any(is_missing) {
             return true;
         }
-        // Earlier releases name no uploads and no owner. Today's leaders name none if they have
-        // given up all their segments. A leader closes a gap of its own within its period.
+        // Heartbeats of earlier releases list no uploads, so their *period*, the entries from
+        // `first` to `last`, stands in for the list. A current leader's list is empty, too, if it
+        // has given up all its segments, but its heartbeat names an owner.
+        //
+        // A leader that skips entries itself uploads the base at `gap.end` within its period, so a
+        // period that reaches `gap.end` may have entries that were never uploaded. A period that
+        // ends before `gap.end` was uploaded whole, and any hole in it is a loss.
         let is_earlier_release = heartbeat.uploaded.is_empty() && !heartbeat.owner.is_known();
         let period = heartbeat.first.position.index..heartbeat.last.position.index;
         let is_period_whole = is_earlier_release && period.end < gap.end;
         if is_period_whole && is_missing(&period) {
             return true;
         }
+        // The leader may have uploaded more after it last wrote this heartbeat. It uploads segments
+        // in order, so a hole before one of those last segments is a loss, too.
         let next = heartbeats.get(number + 1);
         let term = heartbeat.name.term;
         // The leader that asks knows exactly what it has uploaded, which was checked above.

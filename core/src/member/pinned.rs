@@ -50,7 +50,8 @@ impl Pinned {
         self.0 = Some((index, snapshot));
     }
 
-    /// Drops the snapshot if the log, which now begins after `start`, no longer continues it.
+    /// Handles a compaction, which has cut off the log's entries up to and including `start`. Drops
+    /// the snapshot if it is older than `start`, because the log no longer continues it.
     pub(crate) fn handle_cut(&mut self, start: LogIndex) {
         self.0.take_if(|(index, _)| *index < start);
     }

@@ -1,4 +1,7 @@
-//! Finds the keys of a transaction, and learns from its response which operations have run.
+//! Describes a transaction for the limits that an operator sets on clients and key prefixes.
+//!
+//! Before the call, its `Demand` lists the keys of all branches, since any of them may run. After
+//! the call, the response shows which operations have run, so that only those are charged.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -58,11 +61,15 @@ impl Demand {
             |key_access: &KeyAccess| key_access.is_read() && key_access.range_end.is_empty();
         let is_deletion = key_accesses.iter().any(KeyAccess::is_delete)
             && key_accesses.iter().all(|it| it.is_delete() || reads_one(it));
+        // No limit delays or refuses an exempt call. Deleting must stay possible, because it is how
+        // a client gets back below a limit of stored bytes.
         let kind = if is_deletion { Kind::Exempt } else { Kind::Call };
         Self {
             kind,
             key_accesses: KeyAccesses::Any(key_accesses),
             nested: Some(nested),
+            // Set if the transaction only replaces one unchanged key. Kubernetes does that before
+            // it deletes an object, so a few such writes may exceed a limit: see `clean_up.rs`.
             rewrite: Rewrite::of(txn),
         }
     }
@@ -104,7 +111,11 @@ impl Place {
     }
 }
 
-/// Decoding has bounded the depth of the transaction.
+/// Adds the keys of `request` to `key_accesses`, and the places of its inner transactions to
+/// `nested`. Decoding has bounded the depth of the recursion.
+///
+/// `outer` is the branch of the outermost transaction that contains `request`: `true` for success,
+/// `false` for failure, and `None` if `request` is itself the outermost.
 fn collect(
     request: &pb::TxnRequest,
     outer: Option<bool>,
@@ -120,6 +131,8 @@ fn collect(
         ..key_access
     }));
     for (operations, is_success) in [(&request.success, true), (&request.failure, false)] {
+        // At any depth, `branch` names the outermost branch. Only one of those two runs, so the
+        // limits expect the bytes of the larger, and not their sum.
         let branch = outer.or(Some(is_success));
         for (number, operation) in (0..).zip(operations) {
             let place = Place { txn, is_success: Some(is_success), number };

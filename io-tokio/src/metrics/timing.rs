@@ -68,7 +68,8 @@ impl Timing {
         self.0.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
     }
 
-    /// Returns the upper bound of each bucket, and the number of durations that are only in it.
+    /// Returns the upper bound of each bucket, and the number of durations above the previous bound
+    /// and up to this one. Unlike in Prometheus's text format, the counts are not cumulative.
     pub(crate) fn buckets(&self) -> Vec<(f64, u64)> {
         let counts = self.0.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed));
         self.0.bounds.iter().copied().chain([f64::INFINITY]).zip(counts).collect()
@@ -179,6 +180,7 @@ mod tests {
         let mut registry = Registry::default();
         registry.register("t", "T", timing);
         let mut text = String::new();
+        // Writing to a `String` cannot fail.
         encode_registry(&mut text, &registry).expect("a string takes all");
         let lines: Vec<&str> = text.lines().filter(|line| line.starts_with("t_")).collect();
         let expected = [
@@ -223,6 +225,7 @@ mod tests {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(timings));
         let mut text = String::new();
+        // Writing to a `String` cannot fail.
         encode_registry(&mut text, &registry).expect("a string takes all");
         assert!(text.contains("t_count{op=\"Txn\",success=\"true\",version=\"v3\"} 1"), "{text}");
         assert!(!text.contains("Put"), "{text}");

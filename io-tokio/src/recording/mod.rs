@@ -1,13 +1,16 @@
 //! Recordings: `--record` keeps what entered the state of this member, to replay it elsewhere.
 //!
 //! ```text
-//!   state's thread                          recorder's thread          DIR/
-//!   Recorded --event--> queue (bounded) --> every 100 ms            --> N.inputs
-//!        '--snapshot of the store---------> thread for one copy     --> N.checkpoint
+//!   state's thread                               recorder's thread       DIR/
+//!   RecordedState --event--> queue (bounded) --> writes every 100 ms --> N.inputs
+//!        '--snapshot of the store--> a new thread for each copy -------> N.checkpoint
 //! ```
 //!
-//! The state machine is deterministic, and most of what it needs is in its store. So a *segment*,
-//! one part of a recording, begins with a copy of the store, and has every input after it.
+//! `RecordedState` wraps the state machine, and reports each input and timeout as an event. The
+//! state machine is deterministic, and can be opened from its store, as after a restart. So a
+//! *segment*, one part of a recording (`N` above), begins with a copy of the store, and has every
+//! input after it. Some things, such as the member's role, are not in the store, so a segment first
+//! repeats the latest input about each.
 //! `quorate-sim replay --recording DIR` opens a state from the copy and feeds it the inputs. The
 //! format is in [`quorate_core::recording`].
 //!
@@ -85,6 +88,9 @@ impl<S: Machine<Input = StateInput, Output = StateOutput>> Machine for RecordedS
 
     fn poll_output(&mut self) -> Option<StateOutput> {
         let output = self.machine.poll_output();
+        // A replay must take outputs at the same points, so each *drain*, the moment at which all
+        // outputs have been taken, is an event. Outputs only go into a hash that the drain carries,
+        // by which a replay finds where it first differs.
         match &output {
             Some(output) => self.recorder.note_output(output),
             None => self.recorder.note_drain(),

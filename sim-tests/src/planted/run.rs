@@ -1,4 +1,8 @@
 //! Builds the simulator with the planted bugs, and looks for the first seed that finds each.
+//!
+//! A planted bug is a branch of wrong code that a process can turn on. A seed *hits* a bug if its
+//! run, with all bugs off, reaches that branch. A bug changes nothing in the runs of other seeds,
+//! so those are skipped. A seed *finds* a bug if its run fails with the bug on.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,7 +40,8 @@ pub struct Hunt {
     pub root: PathBuf,
     /// Limit of seeds.
     pub seeds_max: u64,
-    /// Number of seeds in a round, in which each bug is looked for that is not found yet.
+    /// Number of seeds in the first round, and in each later one. A round tries its seeds on every
+    /// bug that is not found yet.
     pub first_seeds: usize,
     /// Number of seeds to run in parallel.
     pub jobs: u64,
@@ -50,6 +55,8 @@ impl Hunt {
     pub fn run(&self, names: &[String], on_found: &mut dyn FnMut(&Bug, &Found)) -> io::Result<()> {
         let chosen = choose(names)?;
         let checkout = Checkout::open(&self.root)?;
+        // The page lists the bugs' files and needs no result of the search. Written first, it is up
+        // to date even if the build fails or the search is interrupted.
         checkout.write_page()?;
         let binary = checkout.build()?;
         // A later run of the same build uses this file again.
@@ -63,6 +70,8 @@ impl Hunt {
             self.list_hits(&binary, &hits, until)?;
             for (bug, mut found) in std::mem::take(&mut hunted) {
                 search.extend(bug, &mut found, until)?;
+                // A bug is out of reach if its file says why the simulator does not find it. Such a
+                // bug gets only one round, unless it was asked for by name.
                 let is_excused = names.is_empty() && bug.is_out_of_reach();
                 if found.seed.is_some() || until == self.seeds_max || is_excused {
                     on_found(bug, &found);
@@ -125,7 +134,8 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Whether the bug's saved schedule still shows it. The test of regressions runs it without.
+    /// Whether the bug's saved schedule still fails with the bug turned on. That the schedule
+    /// passes with the bug off is checked by the test of regressions.
     fn has_current_schedule(&self, bug: &Bug, folder: &Path) -> io::Result<bool> {
         let path = folder.join(format!("{}.schedule", bug.name));
         if !path.exists() {

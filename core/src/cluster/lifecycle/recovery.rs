@@ -29,6 +29,9 @@ const PROMISE_TIME: Duration = Duration::from_secs(120);
 pub struct Attempt {
     force: Force,
     is_backup_unchecked: bool,
+    /// The revision with which the member continues. `Raised` is above all that the cluster can
+    /// have served, as estimated without the backup. Once the backup is listed it is `RaisedTo`,
+    /// which is also above all that the backup shows.
     revisions: Revisions,
     /// The peer URLs still to be asked for a promise. `None` stands for this member itself.
     unasked: Option<VecDeque<Option<String>>>,
@@ -85,9 +88,11 @@ impl Attempt {
         Ok(Step::Accept(self.revisions))
     }
 
-    /// Checks that the backup has no writes that this member lacks. `timeline` identifies the
-    /// member's history in the backup, and `owner` its cluster's secret and addresses. A forced
-    /// attempt only learns from the backup which revisions were used.
+    /// Checks that the backup has no writes that this member lacks. A backup keeps the objects of
+    /// each history, which begins when a cluster is founded or restored, as one *timeline*.
+    /// `timeline` is the ID of this member's, `revision` is the member's revision, and `owner` has
+    /// its cluster's secret and addresses. A forced attempt only learns from the backup which
+    /// revisions were used.
     ///
     /// # Errors
     /// A restore may keep more writes.
@@ -101,6 +106,8 @@ impl Attempt {
         self.is_backup_unchecked = false;
         // This member may be older than a recovery or a restore that has raised the revision.
         if let Ok(backup) = listed {
+            // `false` is `is_shared`: only this member is recovered, so no other member has to
+            // arrive at the same revision.
             self.revisions = Revisions::RaisedTo(backup.raised_revision(now_ms, false));
         }
         if self.force != Force::No {

@@ -2,12 +2,17 @@
 //! learn at different times that it is gone.
 //!
 //! ```text
-//!   start, or etcd joins ── rules, proposals, newcomers as beside etcd ── m2 learns ── m1 learns
+//!   start, or etcd joins ── mixed cluster ── etcd is gone ── m2 learns ── m1 learns
 //! ```
 //!
-//! That member has no vote. It only proposes entries in forms that Quorate never writes. In some
-//! runs a voter stands in for another member of etcd: it speaks as etcd does, and objects to
-//! messages that etcd would take for something else. The oracle `etcd` checks the entries.
+//! In a mixed cluster, members apply entries by etcd's rules instead of Quorate's newest, and treat
+//! proposals and new members as they must beside etcd. Each does so until it learns that etcd is
+//! gone.
+//!
+//! The member of etcd has no vote. It only proposes entries in forms that Quorate never writes. In
+//! some runs a voter stands in for another member of etcd: this *stand-in* speaks as etcd does, and
+//! objects to messages that etcd would take for something else. The oracle `etcd` checks the
+//! entries.
 //!
 //! etcd renews leases for as long as raft lets it lead, without asking a quorum. So each heartbeat
 //! of the stand-in counts as a renewal of all leases, which the oracle `lease` holds its successors
@@ -49,7 +54,8 @@ pub(crate) struct Etcd {
     machines: usize,
     /// When faults end.
     healing: u64,
-    /// When its member is gone; 0 before it has come, and no end while it waits for its rules.
+    /// The time at which the member of etcd leaves. It is 0 if none has come yet, and `u64::MAX`
+    /// from its joining until the leader has gone back to etcd's apply rules.
     gone_at: u64,
     /// When a member that joins comes, and how long it stays at least.
     joins: Option<(u64, u64)>,
@@ -59,8 +65,9 @@ pub(crate) struct Etcd {
     next_cut_at: u64,
     /// Whether it is cut off as soon as it leads.
     awaits_cut: bool,
-    /// Whether a leader has served, and until when etcd stays to wait for that.
+    /// Whether the cluster is founded: a leader has published its attributes through the log.
     is_founded: bool,
+    /// The time until which `await_founding` has put off the leaving of etcd.
     kept_until: u64,
     /// Whether it has joined. Each member begins its digest anew then, at an entry of its own.
     pub(crate) has_joined: bool,
@@ -95,7 +102,8 @@ impl Etcd {
         self.gone_at > 0 || self.joins.is_some()
     }
 
-    /// Checks that no member that has joined still waits for the cluster to go back to its rules.
+    /// Checks that a member of etcd that has joined was served, in the sense that the cluster has
+    /// gone back to etcd's apply rules for it. This is not about serving clients.
     pub(crate) fn check_served(&self) -> Result<(), String> {
         match self.gone_at {
             u64::MAX if self.has_joined => Err("etcd has joined, but the rules stay newer".into()),
@@ -110,6 +118,7 @@ impl Etcd {
 
     /// When a machine learns that no member runs etcd any more.
     fn learns_at(&self, node: usize) -> u64 {
+        // Each machine has its own random stream. `plan/implied.rs` uses the streams 0 and 1.
         let mut rng = Rng::new(self.seed, Purpose::Etcd, 2 + node as u64);
         let delay = if self.gone_at == 0 { 0 } else { rng.below(LEARNED_WITHIN) };
         self.gone_at.saturating_add(delay).min(self.latest_end())
@@ -188,7 +197,9 @@ impl Etcd {
         actions
     }
 
-    /// Keeps a founder that runs etcd until the next turn, since only a cluster can remove it.
+    /// Puts off the leaving of etcd by a second, until the next call of `turn`, if it is due before
+    /// the cluster is founded: only a working cluster can remove a member. Schedules anew when the
+    /// machines learn that etcd is gone.
     fn await_founding<F: Factory>(&mut self, now: u64, leader: Option<&Node<F>>) -> Vec<Action> {
         let facts = leader.and_then(|leader| leader.view.as_ref()).map(|view| view.facts());
         self.is_founded |= facts.is_some_and(|facts| facts.is_published);
@@ -250,8 +261,12 @@ impl Etcd {
         is_harmful.then(|| Action::Object("etcd", what()))
     }
 
-    /// Makes a proposal of the stand-in look like one of etcd, which names no term. Returns false
-    /// if it is lost instead: unlike etcd, the stand-in repeats what an earlier leader has missed.
+    /// Makes a proposal of the stand-in look like one of etcd, by erasing its term. `at` is the
+    /// receiver's machine. Returns false if the message must be dropped instead.
+    ///
+    /// Unlike etcd, the stand-in repeats a proposal that an earlier leader has missed, and without
+    /// its term the first copy could be accepted as well. So a disguised proposal is delivered only
+    /// to the leader of the term that it named.
     pub(crate) fn disguise<F: Factory>(
         &self,
         now: u64,
@@ -264,10 +279,14 @@ impl Etcd {
             return true;
         }
         if !self.known_to(now, at, receiver.id()).contains(&from) {
+            // The receiver takes the sender for Quorate, so the term stays. News of etcd's members
+            // in its inbox could change that view before it handles the proposal.
             let is_news = |input| matches!(input, &ReplicaInput::EtcdMembers { .. });
             return !receiver.replica_inbox.iter().any(is_news);
         }
         let term = std::mem::take(&mut message.term);
+        // The receiver must still lead when it handles the proposal. Inputs that `can_wait` only
+        // report applied entries; any other input in its inbox might depose it first.
         let can_wait = |input: &_| matches!(input, ReplicaInput::FromState(it) if it.can_wait());
         receiver.role.is_leader
             && receiver.role.term.get() == term
@@ -277,6 +296,8 @@ impl Etcd {
 
 /// An entry without an effect that only etcd writes: the attributes of a member in the old API, or
 /// a read that the protobuf library refuses, because it is nested too deeply or has odd fields.
+///
+/// The fields 6, 1202 and 100 are `txn`, `auth_role_get` and `header` of `InternalRaftRequest`.
 fn entry_of_etcd(id: RequestId) -> Bytes {
     let field = |number, content: Vec<u8>| {
         let mut field = Vec::new();

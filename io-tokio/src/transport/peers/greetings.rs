@@ -1,13 +1,18 @@
 //! Reads and writes the greetings in which peers describe themselves when they connect.
 //!
 //! A *history* is everything that one cluster has committed since it was founded or restored. An
-//! *envelope* is a batch of messages. The *record* identifies a member's data directory.
+//! *envelope* is a batch of messages. A member's *identity* is a record, kept beside its log, that
+//! tells its data directory from any other. The *lifecycle* is the part of the core that decides
+//! how a member starts, and judges the greetings.
 //!
 //! | | Quorate | etcd |
 //! |---|---|---|
 //! | cluster, ID, URLs | the first envelope of a stream | headers of each request |
 //! | history | the header [`HISTORY`], also on `/members` | |
-//! | data directory | the header [`IDENTITY`], also on `/members` | |
+//! | identity | the header [`IDENTITY`], also on `/members` | |
+//!
+//! Quorate's stream is either the gRPC call `Deliver`, or an HTTP/1.1 connection that is upgraded
+//! to frames (see `upgrades.rs`). Both greet with their request's headers and their first envelope.
 
 use std::sync::Arc;
 
@@ -34,9 +39,10 @@ use crate::transport::IoThreads;
 use crate::transport::bind::Bound;
 use crate::transport::listen::{AnyGrpc, Connections, Grpc, Http2, PortOptions, Router};
 
-/// The header with the sender's history: both parts in hexadecimal, joined by `-`.
+/// The header with the ID of the sender's history: its first revision and the hash of an entry at
+/// its beginning, in hexadecimal, joined by `-`.
 pub(crate) const HISTORY: &str = "x-quorate-history";
-/// The header with the record of the sender's data directory.
+/// The header with the sender's identity.
 const IDENTITY: &str = "x-quorate-identity";
 /// The header with the sender's applied index.
 pub(crate) const APPLIED: &str = "x-quorate-applied";
@@ -66,7 +72,7 @@ pub(super) fn parse_greeting(headers: &HeaderMap, first: &Envelope) -> Greeting 
     }
 }
 
-/// Adds the header [`IDENTITY`], if the member has a record.
+/// Adds the header [`IDENTITY`], if the member has an identity.
 pub(crate) fn show_identity(lifecycle: &SharedLifecycle, headers: &mut HeaderMap) {
     if let Some(identity) = lifecycle.with(|lifecycle, _| lifecycle.identity()) {
         let value = HeaderValue::from_str(&identity.to_text());
@@ -93,6 +99,8 @@ impl PeerContext {
 
     /// Notes where a peer of this cluster says it is.
     pub(super) fn note_urls(&self, Greeting { from, peer_urls, .. }: Greeting) {
+        // A lifecycle has its own address book, which it updates from the greeting that
+        // `check_greeting` passes on. Only without one is the book of the routes updated here.
         if let Some(routes) = self.routes.upgrade().filter(|_| self.lifecycle.get().is_none()) {
             routes.update(|book| book.handle_greeting(from, &peer_urls));
         }
@@ -155,6 +163,8 @@ impl<G: Grpc> Router for StartingPort<G> {
     fn options(&self) -> PortOptions {
         let http2 = Http2::with_streams(u32::MAX);
         let traffic = Traffic::default();
+        // `warns_of_proxies` would log a gRPC call over HTTP/1 as a sign of a proxy between
+        // members.
         PortOptions { http2, traffic, has_http1: true, warns_of_proxies: false }
     }
 
@@ -200,6 +210,7 @@ impl Peer for GreetingForwarder {
         Err(Status::failed_precondition(STARTING))
     }
 
+    /// Refuses to say how many chunks of an interrupted snapshot have arrived (the `Stand`).
     async fn resume(&self, _: Request<SnapshotHeader>) -> Result<Response<Stand>, Status> {
         Err(Status::failed_precondition(STARTING))
     }

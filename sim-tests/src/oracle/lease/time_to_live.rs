@@ -1,4 +1,9 @@
 //! Checks the remaining time that a member reports in a `LeaseTimeToLive` response.
+//!
+//! The oracle knows real time, but the leader counts on a clock that may drift. `pace.shortest`
+//! shortens a duration by the greatest drift allowed, and `pace.longest` lengthens it. Each bound
+//! allows for drift twice: once to turn the TTL into a deadline in real time, and once to turn the
+//! real time until that deadline back into what the leader's clock reports.
 
 use quorate_core::time::{Duration, Time};
 use quorate_proto::etcdserverpb as pb;
@@ -29,6 +34,8 @@ impl Lease {
         };
         let left = Duration::from_secs(u64::try_from(ttl).unwrap_or(0));
         let most = record.ttl + self.extension_max();
+        // An ID may be granted again, so `number` counts the grants. The bounds hold only if the ID
+        // still names the lease that it named when the call was made.
         let is_same = asked.number == Some(record.number);
         if is_same && left > most {
             return Err(format!("lease {lease} of {granted} s has {ttl} s left"));
@@ -41,6 +48,10 @@ impl Lease {
     }
 
     /// At least the rest of the last acknowledged renewal before the call must be left.
+    ///
+    /// `promised` is the time at which that renewal, or the grant, was called. It proves nothing if
+    /// the lease `is_mixed_up`: an expiry or checkpoint that was meant for an earlier lease with
+    /// the same ID may have been applied to this one.
     fn check_least(
         &self,
         at: Time,
@@ -62,7 +73,8 @@ impl Lease {
         Err(format!("lease {lease} has {left} s left, renewed for {promised_left} ms"))
     }
 
-    /// At most the rest of the last possible renewal, or of a checkpoint, may be left.
+    /// At most the rest of the last possible renewal, or of a checkpoint, may be left. A checkpoint
+    /// is a log entry that records the remaining time of a lease.
     fn check_most(
         &self,
         at: Time,
@@ -70,12 +82,19 @@ impl Lease {
         record: &LeaseRecord,
         left: Duration,
     ) -> Result<(), String> {
+        // No bound is known while a renewal is in flight, or before the leader is known to have
+        // started its lease timers. `since` is the latest time at which it can have done so.
         let leadership = self.leadership.filter(|_| !self.is_being_renewed(asked.lease));
         let Some(Leadership { term, since: Some(since), .. }) = leadership else { return Ok(()) };
-        // A leader that wakes from a pause restarts its timers, and ignores checkpoints that it
-        // proposed before.
+        // The countdown began at `last` at the latest, with at most `given` left. A leader that
+        // wakes from a pause restarts its timers, and ignores checkpoints that it proposed before.
+        // So only those of earlier terms count, and those proposed from `since` on.
         let (last, given) = self.most_left(record, |it| it.term < term || it.proposed >= since);
+        // The countdown may have begun again when the leader started its timers, or when the clock
+        // of a leader or of the called member last stood still.
         let last = last.max(since).max(self.last_frozen_at(at, Some(asked.member)));
+        // `last + whole` is the latest deadline. The most is left if the member answered at once,
+        // so the rest is measured from the time of the call.
         let whole = self.pace.longest(given);
         let most = self.pace.longest((last + whole).since(asked.at));
         if left <= most {
