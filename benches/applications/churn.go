@@ -5,6 +5,8 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -13,9 +15,13 @@ import (
 
 const (
 	// This rate fills a segment of the Raft log, whose size is fixed, in less than two minutes.
-	churnInterval   = 100 * time.Millisecond
-	churnValueBytes = 60_000
+	churnInterval = 100 * time.Millisecond
+	churnKeys     = 4
+	// A member does not cache values of 16 KiB or more.
+	churnValueBytes = 15_000
 	churnTTLSeconds = 10
+	// A member answers reads of its newest writes without its cache.
+	churnReadDelay = 15 * time.Second
 
 	// Kubernetes compacts every five minutes, which is 8,640 times in a month.
 	compactionInterval = 400 * time.Millisecond
@@ -25,35 +31,79 @@ const (
 
 // Faults make some of these calls fail. The counts show whether enough of them had their effect.
 func (r *longRun) startChurn(ctx context.Context) error {
-	client, err := clientv3.New(r.clientConfig(r.endpoints()...))
-	if err != nil {
-		return err
+	var clients []*clientv3.Client
+	for _, m := range []*machine{r.steadyLeader, r.steadyFollower} {
+		client, err := clientv3.New(r.clientConfig(m.endpoint()))
+		if err != nil {
+			return err
+		}
+		context.AfterFunc(ctx, func() { _ = client.Close() })
+		clients = append(clients, client)
 	}
-	context.AfterFunc(ctx, func() { _ = client.Close() })
-	repeat := func(interval time.Duration, action func(context.Context, *clientv3.Client) error) {
+	repeat := func(interval time.Duration, action func(context.Context) error) {
 		r.repeat(ctx, interval, func(ctx context.Context) error {
 			ctx, cancel := context.WithTimeout(ctx, callTimeout)
 			defer cancel()
-			_ = action(ctx, client)
+			_ = action(ctx)
 			return nil
 		})
 	}
-	repeat(churnInterval, putExpiringKey)
-	repeat(compactionInterval, r.compactor.compact)
+	repeat(churnInterval, (&churn{members: clients}).step)
+	repeat(compactionInterval, func(ctx context.Context) error {
+		return r.compactor.compact(ctx, clients[0])
+	})
 	return nil
 }
 
+type churn struct {
+	members []*clientv3.Client
+	// A read for each earlier write, the oldest first.
+	reads []clientv3.Op
+}
+
+func (c *churn) step(ctx context.Context) error {
+	return errors.Join(c.write(ctx), c.read(ctx))
+}
+
 // Each key and each lease is new, so whatever a member keeps of an expired one adds up.
-func putExpiringKey(ctx context.Context, client *clientv3.Client) error {
-	lease, err := client.Grant(ctx, churnTTLSeconds)
+func (c *churn) write(ctx context.Context) error {
+	writer := c.members[0]
+	lease, err := writer.Grant(ctx, churnTTLSeconds)
 	if err != nil {
 		return err
 	}
-	// Random bytes cannot be compressed.
-	value := make([]byte, churnValueBytes)
-	rand.Read(value)
-	_, err = client.Put(ctx, "churn/"+rand.Text(), string(value), clientv3.WithLease(lease.ID))
-	return err
+	prefix := "churn/" + rand.Text()
+	var puts []clientv3.Op
+	for number := range churnKeys {
+		// Random bytes cannot be compressed.
+		value := make([]byte, churnValueBytes)
+		rand.Read(value)
+		key := fmt.Sprint(prefix, number)
+		puts = append(puts, clientv3.OpPut(key, string(value), clientv3.WithLease(lease.ID)))
+	}
+	response, err := writer.Txn(ctx).Then(puts...).Commit()
+	if err != nil {
+		return err
+	}
+	c.reads = append(c.reads,
+		clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithRev(response.Header.Revision)))
+	return nil
+}
+
+// These reads fill the members' caches within the warm-up. The small values of the checked loads
+// would need an hour for that, and it would look like a leak.
+func (c *churn) read(ctx context.Context) error {
+	if len(c.reads) <= int(churnReadDelay/churnInterval) {
+		return nil
+	}
+	oldest := c.reads[0]
+	c.reads = c.reads[1:]
+	for _, member := range c.members {
+		if _, err := member.Do(ctx, oldest); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 type compactor struct {

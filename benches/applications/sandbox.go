@@ -45,7 +45,8 @@ func startSandbox(ctx context.Context, s scenario) outcome {
 	}
 	var result outcome
 	output, err := command.Output()
-	if err == nil {
+	// An interrupted long run still reports what it has measured.
+	if err == nil || errors.Is(err, context.Canceled) && len(output) > 0 {
 		err = json.Unmarshal(output, &result)
 	}
 	if err != nil {
