@@ -93,7 +93,7 @@ fn rolling_upgrade_with_join_keeps_members_roster_and_writes() {
 
 #[test]
 fn member_learns_of_its_removal_from_the_other_release() {
-    for (removed, others) in [(older_release(), program()), (program(), last_release())] {
+    for (removed, others) in [(older_release(), program()), (program(), older_release())] {
         let options = Options::with_flags(&["--strict-reconfig-check=false"]);
         let mut cluster = Cluster::prepare(3, &options);
         cluster.members.iter_mut().for_each(|member| member.program.clone_from(&others));
