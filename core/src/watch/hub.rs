@@ -95,6 +95,11 @@ pub struct Hub {
     pub(super) early_progress: BTreeSet<(Revision, StreamId)>,
 }
 
+// The released `Hub` has these traits. The view in a running read is a trait object, which hides
+// that it is immutable, so the compiler does not derive them.
+impl core::panic::UnwindSafe for Hub {}
+impl core::panic::RefUnwindSafe for Hub {}
+
 impl Hub {
     /// A hub without streams.
     pub fn new(setup: HubConfig) -> Self {
