@@ -65,7 +65,7 @@ pub(super) enum UpkeepStep {
     TakeSnapshot,
 }
 
-/// What a leader knows about its timeline during one term of leadership.
+/// A leader's knowledge of its timeline during one term of leadership.
 #[derive(Debug)]
 pub(super) struct Chain {
     settings: Settings,

@@ -31,7 +31,7 @@ pub(super) struct Checkpoints {
     interval: Duration,
     /// The planned checkpoints, the earliest first.
     due: BTreeSet<(Time, LeaseId)>,
-    /// The same, by lease.
+    /// The time of each lease's planned checkpoint.
     due_by_lease: BTreeMap<LeaseId, Time>,
     /// Remaining TTLs of the checkpoints that were proposed and not applied yet, oldest first. Only
     /// a few per lease: a member whose entries are not committed is not primary for long, and

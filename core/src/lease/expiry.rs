@@ -71,7 +71,7 @@ pub(super) struct Expiry {
     waiting: BTreeSet<(Time, LeaseId)>,
     /// Revokes in flight, by the time at which they count as lost and are retried.
     in_flight: BTreeSet<(Time, LeaseId)>,
-    /// The same, by lease.
+    /// The time at which each lease's revoke in flight is retried.
     retries: BTreeMap<LeaseId, Time>,
     /// No expired leases are reported before this time.
     next_pass_at: Time,

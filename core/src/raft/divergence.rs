@@ -48,7 +48,7 @@ pub(crate) fn fingerprint(is_normal: bool, data: &[u8]) -> u64 {
     (xxh3_64_with_seed(&data[data.len() - sample..], head) >> 32) + 1
 }
 
-/// What two members compare to find out whether they have the same entry at an index.
+/// Two members compare digests to find out whether they have the same entry at an index.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EntryDigest {
     pub(crate) term: u64,

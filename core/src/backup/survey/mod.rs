@@ -69,7 +69,7 @@ pub(super) struct Survey {
     pub(super) scrubbed_until: [Option<Option<Name>>; 2],
 }
 
-/// What a survey has found in the bucket.
+/// The results of one survey of the bucket.
 pub(super) struct SurveyReport {
     pub(super) own: Uploads,
     pub(super) spans: usize,

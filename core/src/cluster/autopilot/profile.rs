@@ -82,7 +82,7 @@ impl Defect {
 /// A machine's description of itself, as a question or an answer. Untrusted.
 #[derive(Clone, PartialEq, Message)]
 pub struct Profile {
-    // Who the sender is.
+    // These fields identify the sender.
     /// Its `--name`.
     #[prost(string, tag = "1")]
     pub(super) name: String,

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use super::{BlankLog, Decision};
 
-/// What a starting process first finds in its data directory.
+/// The contents of a data directory, as a starting process first finds them.
 #[derive(Clone, Debug)]
 pub struct Contents {
     /// Whether it has a log, if only an empty one.

@@ -12,7 +12,7 @@ use crate::ids::{ClusterId, LogIndex, MemberId};
 use crate::member::Config;
 use crate::storage::LogContents;
 
-/// What is known about a member when its log and store have just been opened.
+/// The facts about a member whose log and store have just been opened.
 #[derive(Clone, Debug, Default)]
 pub struct Opened {
     /// Its cluster.
