@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 use super::connector::Connector;
 use super::{CallError, CallService, Client, Connection, cluster_page};
 use crate::address::{Address, Url};
-use crate::status::parse_refusal;
+use crate::status::{parse_cancel_reason, parse_refusal};
 use crate::tls;
 use crate::transport::{Dialer, Dialing, SocketSource, Sockets, tcp};
 
@@ -38,6 +38,11 @@ pub fn set_user_agent(name: &'static str) {
 /// The refusal that a server has answered with, if it is one of etcd's.
 pub fn refusal_in(status: &Status) -> Option<Refusal> {
     parse_refusal(status.message())
+}
+
+/// The refusal with which a server has canceled a watch, if it is one of etcd's.
+pub fn refusal_in_cancel_reason(reason: &str) -> Option<Refusal> {
+    parse_cancel_reason(reason)
 }
 
 impl CallError {

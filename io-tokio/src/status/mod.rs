@@ -48,7 +48,7 @@ macro_rules! table {
 /// Returns the refusal with which a watch was canceled. etcd sends it as Go prints a status:
 /// `rpc error: code = CODE desc = TEXT`.
 pub(crate) fn parse_cancel_reason(reason: &str) -> Option<Refusal> {
-    parse_refusal(reason.split_once(" desc = ").map_or(reason, |(_, text)| text))
+    parse_refusal(reason.rsplit_once(" desc = ").map_or(reason, |(_, text)| text))
 }
 
 /// Returns the refusal from which a status was made, if it was.

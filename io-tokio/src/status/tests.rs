@@ -101,3 +101,16 @@ fn a_fault_leaves_as_unknown_with_its_own_text() {
     let status = read_status(ReadError::Fault(fault));
     assert_eq!((status.code(), status.message()), (Code::Unknown, "read of table key failed"));
 }
+
+#[test]
+fn cancel_reason_is_parsed_with_and_without_status_prefixes() {
+    let text = "etcdserver: invalid auth token";
+    let once = format!("rpc error: code = Unauthenticated desc = {text}");
+    let twice = format!("rpc error: code = Unknown desc = {once}");
+    for reason in [text, &once, &twice] {
+        assert_eq!(parse_cancel_reason(reason), Some(Refusal::InvalidAuthToken), "{reason}");
+    }
+    for reason in ["", "invalid auth token", "rpc error: code = Unknown desc = odd"] {
+        assert_eq!(parse_cancel_reason(reason), None, "{reason}");
+    }
+}

@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use quorate_io_tokio::client::internal::refusal_in_cancel_reason;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{
     WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
@@ -15,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Status, Streaming};
 
-use super::{CallError, Client, Connection, RETRY_PAUSE, Refusal, is_transient, plain, text_of};
+use super::{CallError, Client, Connection, RETRY_PAUSE, Refusal, is_transient, plain};
 use crate::command_line::INPUTS_MAX;
 
 /// Sends the requests of a watch stream, which stays open while this exists.
@@ -52,8 +53,10 @@ fn progress() -> WatchRequest {
 
 /// Whether a watch was refused for a token that has expired, or that a restart has lost.
 fn has_stale_token(answer: &WatchResponse) -> bool {
-    let refusals = [Refusal::InvalidAuthToken, Refusal::AuthOldRevision, Refusal::UserEmpty];
-    refusals.into_iter().any(|refusal| answer.cancel_reason.ends_with(text_of(refusal)))
+    matches!(
+        refusal_in_cancel_reason(&answer.cancel_reason),
+        Some(Refusal::InvalidAuthToken | Refusal::AuthOldRevision | Refusal::UserEmpty)
+    )
 }
 
 /// Sends progress requests to a follower's watch, also after it has resumed.
