@@ -22,6 +22,7 @@ mod excuses;
 mod handovers;
 mod leaders;
 mod remedies;
+mod store_lag;
 mod table;
 #[cfg(test)]
 mod tests;

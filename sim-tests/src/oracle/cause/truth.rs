@@ -24,6 +24,7 @@ use quorate_proto::etcdserverpb::{self as pb, AlarmType};
 use quorate_proto::raftpb::MessageType::MsgAppResp;
 
 use super::excuses::{Excuses, Place, Timers};
+use super::store_lag::StoreLag;
 use super::table::{Cause, Effect};
 use crate::oracle::liveness::Pace;
 
@@ -47,6 +48,7 @@ pub(super) struct Member {
     pub(super) list: Arc<[pb::Member]>,
     pub(super) roster: Arc<Roster>,
     pub(super) store_bytes: u64,
+    store_lag: StoreLag,
     pub(super) awaits_snapshot_since: Option<Time>,
     watched_since: Option<Time>,
     pub(super) unfit_since: Option<Time>,
@@ -98,11 +100,6 @@ impl GroundTruth {
 
     pub(super) const fn is_tiny(&self, limit: TightLimit) -> bool {
         self.config.tight_limits.bound(limit, usize::MAX) < usize::MAX
-    }
-
-    /// No run writes enough to reach the limit that servers have.
-    fn can_store_delay_entries(&self) -> bool {
-        self.config.store_lag_bytes_max < Config::default().store_lag_bytes_max
     }
 
     /// The leader, with its ID.
@@ -206,7 +203,14 @@ impl GroundTruth {
                 self.member(*member).voters = voters.collect();
                 self.note(*member, Cause::MemberChange, now);
             }
-            Observation::Installed { member, .. } => {
+            Observation::Committed { member, entries } => {
+                self.follow_store_lag(now, *member, |lag| lag.on_committed(entries));
+            }
+            Observation::Synced { member, index } => {
+                self.follow_store_lag(now, *member, |lag| lag.on_synced(*index));
+            }
+            Observation::Installed { member, metadata } => {
+                self.follow_store_lag(now, *member, |lag| lag.on_synced(metadata.index));
                 self.note(*member, Cause::Snapshot, now);
                 self.set_needs_snapshot(now, *member, false);
             }
@@ -224,6 +228,14 @@ impl GroundTruth {
                 self.set_needs_snapshot(now, *from, true);
             }
             _ => {}
+        }
+    }
+
+    fn follow_store_lag(&mut self, now: Time, id: MemberId, change: impl FnOnce(&mut StoreLag)) {
+        let Some(member) = self.members.get_mut(&id) else { return };
+        change(&mut member.store_lag);
+        if let Some(until) = member.store_lag.delays_until(now, &self.config) {
+            self.note(id, Cause::SlowApply, until);
         }
     }
 
@@ -271,6 +283,9 @@ impl GroundTruth {
                 }
                 if trouble == Trouble::Pause {
                     self.prolong_retry(now, member, until);
+                }
+                if trouble == Trouble::SlowStore {
+                    self.follow_store_lag(now, member, |lag| lag.on_slow(until));
                 }
                 self.follow_trouble(member, trouble, until);
             }
@@ -334,10 +349,6 @@ impl GroundTruth {
             Trouble::Pause => (own, Cause::Pause),
             Trouble::SlowApply => (own, Cause::SlowApply),
             Trouble::SlowLog => (own, Cause::SlowLog),
-            Trouble::SlowStore if self.can_store_delay_entries() => {
-                self.excuses.note(own, Cause::SlowApply, until);
-                (own, Cause::SlowStore)
-            }
             Trouble::SlowStore => (own, Cause::SlowStore),
             Trouble::MissingData => (own, Cause::MissingData),
             Trouble::Overload => (own, Cause::Overload),
