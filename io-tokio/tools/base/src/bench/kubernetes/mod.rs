@@ -15,8 +15,8 @@ mod verdict;
 mod writers;
 
 use std::cell::RefCell;
-use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -30,6 +30,7 @@ use crate::command_line::runtime;
 use acknowledged::{Acknowledged, Revisions};
 use readers::Reader;
 pub(super) use trials::Trials;
+use verdict::Violation;
 use writers::{LEASE_TURNS, ObjectCreator, ROUND_TURNS, Writer};
 
 /// The kinds of operations. Failures of grants and compactions count with the pages.
@@ -45,10 +46,6 @@ const WATCHERS: usize = 6;
 /// How long watchers may take after the last write, and the interval of checks.
 const WATCHERS_TIMEOUT: Duration = Duration::from_secs(30);
 const WATCHERS_INTERVAL: Duration = Duration::from_millis(20);
-/// Errors that mean that the cluster is wrong, and not only slow.
-const LOST: &str = "an acknowledged write is lost, or another client changed its key";
-const DISORDER: &str = "a watcher got an event twice or out of order";
-const MISSED: &str = "a watcher was not sent the event of an acknowledged write";
 
 /// The size of a simulated Kubernetes cluster, and how often it compacts. Its objects are numbered:
 /// first the leases, then the pods.
@@ -102,6 +99,8 @@ pub struct ControlPlane {
     /// Times in values count from here.
     origin: Instant,
     events_lease: AtomicI64,
+    /// The first guarantee that the cluster has broken.
+    violation: OnceLock<Violation>,
 }
 
 impl ControlPlane {
@@ -127,9 +126,13 @@ impl ControlPlane {
 
     /// Finds the objects that earlier runs have left.
     async fn survey(shape: ClusterShape, target: &Target) -> Outcome<Arc<Self>> {
-        let acknowledged = Acknowledged::new(Vec::new());
-        let origin = Instant::now();
-        let plane = Self { shape, acknowledged, origin, events_lease: AtomicI64::new(0) };
+        let plane = Self {
+            shape,
+            acknowledged: Acknowledged::new(Vec::new()),
+            origin: Instant::now(),
+            events_lease: AtomicI64::new(0),
+            violation: OnceLock::new(),
+        };
         let revisions =
             Reader::new(&plane, target, 0).survey().await.map_err(|it| format_status(&it))?;
         Ok(Arc::new(Self { acknowledged: Acknowledged::new(revisions), ..plane }))
@@ -222,18 +225,28 @@ impl ControlPlane {
         let mut lags: Stats = lags.take();
         for seen in seen.map(RefCell::into_inner) {
             let acknowledged = self.acknowledged.revisions();
-            let why =
-                if seen.last < acknowledged.last { "a watcher stayed behind" } else { MISSED };
-            if let missing @ 1.. = acknowledged.missing_in(&seen) {
-                lags.fail_as(why, missing);
+            let missing = acknowledged.missing_in(&seen);
+            if missing == 0 {
+                continue;
             }
+            let why = match seen.last < acknowledged.last {
+                true => "a watcher stayed behind",
+                false => self.note_violation(Violation::MissedEvent),
+            };
+            lags.fail_as(why, missing);
         }
         for (object, found) in (0..).zip(reader(0).survey().await?) {
             if self.acknowledged.take(object).is_some_and(|known| !known.allows(found)) {
-                writes.fail_as(LOST, 1);
+                writes.fail_as(self.note_violation(Violation::LostWrite), 1);
             }
         }
         Ok(vec![writes, lags, pages.take()])
+    }
+
+    /// Keeps a violation for the verdict, and returns its text for the list of errors.
+    fn note_violation(&self, violation: Violation) -> &'static str {
+        self.violation.get_or_init(|| violation);
+        violation.text()
     }
 
     fn stamped(&self, mut value: Vec<u8>) -> Bytes {

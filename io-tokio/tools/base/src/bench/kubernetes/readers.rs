@@ -11,7 +11,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use tonic::{Code, Status};
 
 use super::acknowledged::Revisions;
-use super::{ControlPlane, DISORDER, PREFIX, PREFIX_END};
+use super::{ControlPlane, PREFIX, PREFIX_END, Violation};
 use crate::bench::watch::{Watching, watch_of};
 use crate::bench::{BenchRun, Connection, Stats, Target};
 use crate::client::{PAGE_KEYS, Pages, key_after};
@@ -119,7 +119,7 @@ impl<'a> Reader<'a> {
                 // Only the events of an ending lease, which have no value, share a revision.
                 let is_new = seen.add(kv.mod_revision) || kv.value.is_empty();
                 if !is_in_order || !is_new {
-                    lags.fail_as(DISORDER, 1);
+                    lags.fail_as(self.plane.note_violation(Violation::EventOutOfOrder), 1);
                 } else if let Some(called) = self.plane.stamp_of(&kv.value) {
                     lags.succeed(now.saturating_duration_since(called), since_begin);
                 }

@@ -95,12 +95,12 @@ impl Trials {
         let terms =
             RunLimits { lasts: Some(lasts), rate: Some(shape.rate()), ..Default::default() };
         let clients = self.size.clients.max(CREATOR_CLIENTS + shape.rate() / IN_FLIGHT_PART);
-        let plan = Plan { job: Job::Kubernetes(plane), tracks: &TRACKS, terms };
+        let plan = Plan { job: Job::Kubernetes(Arc::clone(&plane)), tracks: &TRACKS, terms };
         let mut report = run_plan(plan, clients)?;
         // The checks after the load do not count.
         report.seconds = report.seconds.min(lasts.as_secs_f64());
         let tracks: Vec<_> = report.tracks.iter().map(|(_, stats)| stats.clone()).collect();
-        let verdict = Verdict::of(shape, &tracks, report.seconds);
+        let verdict = Verdict::of(shape, &tracks, report.seconds, plane.violation.get().copied());
         Ok((report, verdict))
     }
 }

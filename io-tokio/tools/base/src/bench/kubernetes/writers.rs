@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, Txn
 use tonic::Status;
 
 use super::acknowledged::ObjectState;
-use super::{ControlPlane, LOST, PREFIX, WRITES, objects};
+use super::{ControlPlane, PREFIX, Violation, WRITES, objects};
 use crate::bench::work::{mod_revision_after, update_if};
 use crate::bench::{Connection, Step, Work, spread};
 
@@ -129,7 +129,7 @@ impl Writer {
                 return self.acknowledge(revision);
             }
             if !std::mem::replace(known, ObjectState::certain(revision)).allows(revision) {
-                return Err(Status::data_loss(LOST));
+                return Err(self.note_lost_write());
             }
         }
     }
@@ -145,6 +145,10 @@ impl Writer {
 
     fn acknowledge(&self, revision: i64) -> Result<(), Status> {
         let is_new = self.plane.acknowledged.revisions().add(revision);
-        is_new.then_some(()).ok_or_else(|| Status::data_loss(LOST))
+        is_new.then_some(()).ok_or_else(|| self.note_lost_write())
+    }
+
+    fn note_lost_write(&self) -> Status {
+        Status::data_loss(self.plane.note_violation(Violation::LostWrite))
     }
 }
