@@ -86,7 +86,7 @@ const MAPS: &[(&str, &[(&str, &str)])] = &[
 ];
 
 /// Flags that the file cannot set.
-const NOT_KEYS: [&str; 3] = ["config-file", "version", "help"];
+pub(super) const NOT_KEYS: [&str; 3] = ["config-file", "version", "help"];
 
 /// Values that count as unset in a file, as in etcd.
 const UNSET: [(&str, &str); 2] =

@@ -14,7 +14,7 @@
 //! - Repeated prefixes of the audit log add up, so that none is silently left out.
 //! - A setting given both on the command line and in the environment is an error, as in etcd: one
 //!   of the two would silently lose. Empty variables count as unset.
-//! - With `--config-file`, all other flags and the environment are ignored.
+//! - With `--config-file`, all other flags and the environment are ignored, with a warning.
 //! - None of these rules silently shortens a list of machines or prefixes: see
 //!   `written_lists/mod.rs`.
 //! - Exit codes: 2 for unknown flags and unreadable values, 1 for settings that contradict each

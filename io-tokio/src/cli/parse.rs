@@ -102,6 +102,17 @@ impl KnownFlag {
         own.or_else(|| accepted::find(name).map(Self::Accepted))
     }
 
+    fn all() -> impl Iterator<Item = Self> {
+        TABLE.iter().map(Self::Own).chain(ACCEPTED.iter().map(Self::Accepted))
+    }
+
+    fn variable(self) -> String {
+        match self {
+            Self::Own(flag) => flag.variable(),
+            Self::Accepted(flag) => variable(flag.name),
+        }
+    }
+
     pub(super) fn is_boolean(self) -> bool {
         match self {
             Self::Own(flag) => flag.is_boolean,
@@ -178,8 +189,31 @@ impl ParsedFlags {
             return self.parse_environment(environment).map(|()| self);
         }
         let mut loaded = Self::load(&path, &locate(&path))?;
+        let replaced = self.given_names(&environment);
+        if !replaced.is_empty() {
+            // The values are left out, because they may be secret.
+            loaded.warnings.push(format!(
+                "--config-file replaces all flags and variables, so these have no effect: {}; \
+                 move them into {path}",
+                replaced.join(", ")
+            ));
+        }
         self.lists.append(&mut loaded.lists);
         Ok(Self { lists: self.lists, refused: self.refused, ..loaded })
+    }
+
+    /// Names the flags and variables that are set, apart from the one that names the file.
+    fn given_names(&self, environment: &BTreeMap<String, String>) -> Vec<String> {
+        let mut names = Vec::new();
+        for flag in KnownFlag::all().filter(|flag| !file::NOT_KEYS.contains(&flag.name())) {
+            if self.is_given(flag) {
+                names.push(format!("--{}", flag.name()));
+            }
+            if environment.get(&flag.variable()).is_some_and(|value| !value.is_empty()) {
+                names.push(flag.variable());
+            }
+        }
+        names
     }
 
     /// Reads a configuration file.
@@ -286,9 +320,8 @@ impl ParsedFlags {
         &mut self,
         environment: impl IntoIterator<Item = (String, String)>,
     ) -> Result<(), CliError> {
-        let own = TABLE.iter().map(|flag| (flag.variable(), KnownFlag::Own(flag)));
-        let accepted = ACCEPTED.iter().map(|flag| (variable(flag.name), KnownFlag::Accepted(flag)));
-        let by_variable: BTreeMap<String, KnownFlag> = own.chain(accepted).collect();
+        let by_variable: BTreeMap<String, KnownFlag> =
+            KnownFlag::all().map(|flag| (flag.variable(), flag)).collect();
         let given: BTreeMap<String, String> = environment
             .into_iter()
             .filter(|(name, value)| name.starts_with("ETCD_") && !value.is_empty())

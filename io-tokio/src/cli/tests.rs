@@ -444,13 +444,20 @@ fn config_file_overrides_flags_and_environment() {
     std::fs::write(&path, "name: filed\nmax-wals: 3\nno-such: 1\n").unwrap();
     let path = path.to_str().unwrap();
     let flag = format!("--config-file={path}");
-    for (words, variables) in [
-        (&["--name=x", flag.as_str()][..], &[("ETCD_NAME", "y")][..]),
-        (&["--name=x"], &[("ETCD_CONFIG_FILE", path)]),
+    for (words, variables, replaced) in [
+        (&["--name=x", flag.as_str()][..], &[("ETCD_NAME", "y")][..], Some("--name, ETCD_NAME")),
+        (&["--name=x"], &[("ETCD_CONFIG_FILE", path)], Some("--name")),
+        (&["--backup-url=file:///b", &flag], &[], Some("--backup-url")),
+        (&[&flag], &[("ETCD_MAX_WALS", "2")], Some("ETCD_MAX_WALS")),
+        (&[&flag], &[("ETCD_NAME", ""), ("ETCD_VERSION", "3"), ("HOME", "/")], None),
     ] {
         let Ok(Outcome::Run { flags, warnings }) = outcome(words, variables) else { panic!() };
         assert_eq!(flags.name, "filed");
-        assert_eq!(warnings.len(), 2, "{warnings:?}");
+        assert_eq!(warnings.len(), 2 + usize::from(replaced.is_some()), "{warnings:?}");
+        let named = warnings.iter().find_map(|warning| {
+            warning.split_once("so these have no effect: ")?.1.split(';').next()
+        });
+        assert_eq!(named, replaced);
     }
     std::fs::write(path, "snapshot-count: many\n").unwrap();
     let error = outcome(&[&flag], &[]).unwrap_err();
