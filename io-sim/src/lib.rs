@@ -19,8 +19,9 @@
 //!     }
 //! }
 //!
-//! // The seed decides all calls and faults, here of three real members in five seconds.
+//! // The seed 2 decides all calls and faults, here for three members and five seconds.
 //! let schedule = Schedule::draw(2, Some(3), Some(5));
+//! // `Wanted` selects the parts of the trace to keep, and its default keeps none.
 //! let report = schedule.run(Core::default(), Digests::default(), Wanted::default());
 //! assert_eq!(report.violation, None);
 //! assert!(report.observer.0.len() > 10);
@@ -32,11 +33,12 @@
 //! - [`world`]: the simulator with its own event queue; nearly all seeds run here;
 //! - `on_madsim`: the same members on madsim's executor, time and network, and a cluster for tests
 //!   of other projects. Needs `--cfg madsim`;
-//! - `shell`: whole servers, with the production shell's code, on turmoil's hosts and links. Needs
+//! - `shell`: whole servers, with the I/O code of production, on turmoil's hosts and links. Needs
 //!   the feature `shell`.
 
 #[cfg(madsim)]
 pub mod on_madsim;
+// Deprecated items that earlier releases had.
 mod released;
 #[doc(hidden)]
 pub mod renamed;

@@ -9,7 +9,11 @@
 //!
 //! The lost quorum may have acknowledged entries that the survivor does not know to be committed.
 //! They are therefore kept; etcd discards them. The quorum may also have served revisions that the
-//! survivor has never seen, so the survivor raises its revision above all of those.
+//! survivor has never seen, so the survivor raises its revision above all of those. It finds that
+//! bound from the time that has passed, and a rate of revisions that no cluster reaches.
+//!
+//! A cluster may have a continuous backup. As in PostgreSQL, a *timeline* is one branch of history
+//! in it. A recovery may lose writes that the backup has, so it begins a new timeline.
 //!
 //! See etcd v3.7.1 `server/etcdserver/bootstrap.go` (bootstrapConfigFromWAL)
 
@@ -38,10 +42,10 @@ const ENTRIES_AT_ONCE: usize = 1_000;
 pub enum Revisions {
     /// Above all that its cluster can have served. Older revisions count as compacted.
     Raised,
-    /// Like `Raised`, but at least this revision, which is above all that the backup shows.
+    /// Like `Raised`, but at least this revision, which is above every one in the backup.
     RaisedTo(i64),
-    /// Like `Raised` if another member is removed, else like `Kept`. So a flag that was left set by
-    /// mistake drops no history.
+    /// Like `Raised` if another member is removed, else like `Kept`. So `--force-new-cluster` drops
+    /// no history if it stays set by mistake.
     RaisedUnlessAlone,
     /// The member's own revision.
     Kept,
@@ -55,6 +59,7 @@ pub struct Replay {
     pub view: View,
     /// The rows that must be written to bring the store to that state.
     pub writes: Vec<Write>,
+    /// Where and when the state's timeline began.
     origin: Origin,
 }
 

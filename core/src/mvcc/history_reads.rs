@@ -62,6 +62,7 @@ impl History for KvView {
         Ok(Revision(first_unread))
     }
 
+    /// Returns the first unread revision and the cost, or `None` if the caller should scan instead.
     fn sparse_changes(
         &self,
         span: Span,
@@ -98,7 +99,8 @@ impl History for KvView {
     }
 
     /// Returns `None` if `at` was compacted, and the newest version if `at` is in the future.
-    /// Watchers ask for values that were just replaced, so nobody else will read them.
+    /// Watchers ask for values that were just replaced. Nobody else will read those, so they are
+    /// not cached.
     fn kv_at(&self, key: &[u8], at: Revision) -> Result<Option<KeyValue>, ReadError> {
         if at.get() < self.compacted {
             return Ok(None);
@@ -130,7 +132,7 @@ pub(super) fn deletion(key: Bytes, mod_revision: i64) -> Event {
     Event { r#type: EventType::Delete as i32, kv: Some(kv), prev_kv: None }
 }
 
-/// The key metadata of the event's record.
+/// The stored form of an event without its value, from which a start rebuilds the key index.
 pub(super) fn key_metadata(at: RevisionKey, event: &Event) -> KeyMetadata<'_> {
     let row = RowKey { at, is_tombstone: event.r#type == EventType::Delete as i32 };
     let Some(kv) = &event.kv else {

@@ -331,7 +331,7 @@ impl State {
                 self.announcer.on_facts();
             }
             ToState::TakeSnapshot => {
-                self.integrity.is_snapshot_requested = true;
+                self.integrity.owes_snapshot = true;
                 self.run_or_fence(Self::take_snapshot);
             }
         }
@@ -453,13 +453,13 @@ impl State {
     /// Gives the replica the snapshot that it has asked for. The replica does not ask again, so a
     /// member that cannot read its store owes that snapshot until its repair.
     fn take_snapshot(&mut self) -> Result<(), StorageFault> {
-        if self.integrity.is_fenced() || !self.integrity.is_snapshot_requested {
+        if self.integrity.is_fenced() || !self.integrity.owes_snapshot {
             return Ok(());
         }
         // The store may lag behind the applied index. With that index, the receiver would skip
         // entries whose rows it has not got.
         let metadata = Progress::load(self.snapshot.as_ref())?.metadata;
-        self.integrity.is_snapshot_requested = false;
+        self.integrity.owes_snapshot = false;
         let snapshot = Arc::clone(&self.snapshot).into();
         self.tell_replica(ToReplica::SnapshotTaken { metadata, snapshot });
         Ok(())

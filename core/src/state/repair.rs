@@ -11,7 +11,8 @@
 //! A *fenced* member answers no client, sends no watch events and applies nothing. It still votes
 //! and keeps its log, which is sound, so it looks like a lagging follower. A member whose digest
 //! differs raises the CORRUPT alarm for itself, and all members refuse changes until it is
-//! repaired; damage found by a read affects no other member.
+//! repaired; damage found by a read affects no other member. If no digest has a majority, nobody
+//! can be repaired, and the leader raises an alarm for the whole cluster.
 //!
 //! Invariants
 //! - A digest mismatch is stored: a fenced member that restarts is still fenced.
@@ -19,7 +20,7 @@
 //!   from. Then the member halts.
 //! - An error of the operating system halts the member, which keeps its store.
 //!
-//! See etcd v3.7.1 `server/etcdserver/corrupt.go`, where an operator does all of it
+//! See etcd v3.7.1 `server/etcdserver/corrupt.go`, which leaves the repair to an operator
 
 use alloc::format;
 use alloc::string::String;
@@ -41,10 +42,12 @@ use crate::upkeep::compare::{Comparison, DigestHistory, Verdict};
 
 /// Repairs in one run: damage that recurs more often has another cause.
 const REPAIRS_MAX: u32 = 3;
-/// Time before an unsettled alarm is proposed again.
+/// Time before a proposal to raise or clear this member's alarm is repeated.
 const RETRY: Duration = Duration::from_secs(2);
 /// Time after a repair in which this member's own alarm may still arrive.
 const ALARM_GRACE: Duration = Duration::from_secs(60);
+/// An alarm with this ID blames no single member.
+const WHOLE_CLUSTER: MemberId = MemberId(0);
 
 /// Why a state is corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,8 +69,9 @@ pub(super) struct Integrity {
     clears_alarm_until: Option<Time>,
     /// When alarms are checked next.
     next_at: Time,
-    /// Whether the replica waits for a snapshot.
-    pub(super) is_snapshot_requested: bool,
+    /// Whether this member's Raft half (the `Replica`) has asked for a snapshot to send to a
+    /// follower. A fenced member has no data to give, so the request waits for the repair.
+    pub(super) owes_snapshot: bool,
 }
 
 impl Integrity {
@@ -81,13 +85,14 @@ impl Integrity {
             digest_history,
             comparison: Comparison::default(),
             corruption: fenced_at.map(|index| match index {
+                // Index 0 marks a store that is known to lack data: see `meta::FENCED`.
                 0 => CorruptionReason::Damaged(StorageFault::damage("the store was damaged")),
                 index => CorruptionReason::DigestMismatch(LogIndex(index)),
             }),
             repairs: 0,
             clears_alarm_until: None,
             next_at: Time::ZERO,
-            is_snapshot_requested: false,
+            owes_snapshot: false,
         })
     }
 
@@ -111,7 +116,7 @@ impl Integrity {
         let Self { corruption, repairs, clears_alarm_until, .. } = self;
         let begun = repairs + u32::from(self.is_fenced());
         assert!(begun <= REPAIRS_MAX, "{begun} repairs were begun in one run");
-        assert!(self.is_fenced() || !self.is_snapshot_requested, "a sound member owes a snapshot");
+        assert!(self.is_fenced() || !self.owes_snapshot, "a sound member owes a snapshot");
         assert!(*repairs > 0 || clears_alarm_until.is_none(), "a repair was not counted");
         let has_alarm = matches!(corruption, Some(CorruptionReason::DigestMismatch(_)))
             || clears_alarm_until.is_some();
@@ -182,6 +187,8 @@ impl State {
         self.note(Note::Fenced { why });
         self.refuse_unanswered_reads(Refusal::Corrupt);
         self.compact_at = None;
+        // Other threads serve reads and the status from what was last published, so they must be
+        // told of the fence.
         self.applied_batch.has_new_view = true;
         self.applied_batch.has_new_facts = true;
         self.integrity.next_at = self.now;
@@ -228,13 +235,14 @@ impl State {
 
     /// Compares a member's digests with this leader's own.
     pub(super) fn compare_digests(&mut self, from: MemberId, report: &Report) {
-        // Zero means unknown: a member that was adopted from etcd has no comparable digest yet.
+        // Zero means unknown: a member whose data was converted from etcd's has no digest yet.
         let is_known = |digest: &u64| *digest != 0;
         for reported in report.digests.iter().filter(|reported| is_known(&reported.digest)) {
             let index = LogIndex(reported.index);
             let own = self.integrity.digest_history.at(index).filter(is_known);
             // A mismatch counts only once the follower has accepted this leader's entries. Before,
-            // it may have another history. Such a member stops, and would leave a CORRUPT alarm
+            // its data may stem from another cluster with the same ID, such as one from before a
+            // restore. Such a member stops itself (`HistoryCheck`), and would leave a CORRUPT alarm
             // behind that no repair clears.
             if own == Some(reported.digest) || self.followers.in_sync.contains(&from) {
                 self.integrity.comparison.record(from, (index, reported.digest), own);
@@ -258,11 +266,11 @@ impl State {
                 let index = self.replicated.progress.metadata.index;
                 self.fence(CorruptionReason::DigestMismatch(index));
             }
-            Verdict::NoMajority if self.replicated.alarms.has(MemberId(0), AlarmType::Corrupt) => {}
+            Verdict::NoMajority
+                if self.replicated.alarms.has(WHOLE_CLUSTER, AlarmType::Corrupt) => {}
             Verdict::NoMajority => {
                 let raise = AlarmAction::Activate;
-                let nobody = MemberId(0);
-                self.propose_alarm(raise, nobody, AlarmType::Corrupt, Waiter::Decision);
+                self.propose_alarm(raise, WHOLE_CLUSTER, AlarmType::Corrupt, Waiter::Decision);
             }
         }
     }

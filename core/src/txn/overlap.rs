@@ -2,8 +2,11 @@
 //!
 //! Keys are collected from the innermost transaction outwards. The two branches of a nested
 //! transaction exclude each other and may put the same key; two nested transactions side by side
-//! may not. A delete whose end is not above its start counts as empty, even if the end is the zero
-//! byte that means "all keys from here on".
+//! may not.
+//!
+//! [`check_overlaps`] refuses exactly what etcd refuses. So it takes a delete for empty if its end
+//! is not above its start, even if the end is the zero byte that means "all keys from here on".
+//! [`check_open_deletes`] closes that gap, and runs only while some members run etcd.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +21,8 @@ pub(super) fn check_overlaps(branch: &[pb::RequestOp]) -> Result<(), Refusal> {
 }
 
 /// Refuses a transaction that puts a key and deletes it by an open range. etcd's own check does not
-/// notice that such a range covers the key, and its members may panic when they apply it.
+/// notice that such a range covers the key, and a member that runs etcd may panic when it applies
+/// the transaction.
 pub(crate) fn check_open_deletes(txn: &pb::TxnRequest) -> Result<(), Refusal> {
     check_open_branch(&txn.success)?;
     check_open_branch(&txn.failure).map(|_| ())
@@ -29,12 +33,12 @@ struct WriteBounds<'a> {
     /// The lowest start of a deletion with an open end.
     deleted_from: Option<&'a [u8]>,
     /// The highest key that is put.
-    put_until: Option<&'a [u8]>,
+    highest_put: Option<&'a [u8]>,
 }
 
 fn check_open_branch(branch: &[pb::RequestOp]) -> Result<WriteBounds<'_>, Refusal> {
     let mut deleted_from = None;
-    let mut put_until = None;
+    let mut highest_put = None;
     for op in branch {
         let (deleted, put) = match &op.request {
             Some(Request::RequestDeleteRange(delete)) if *delete.range_end == [0] => {
@@ -45,18 +49,18 @@ fn check_open_branch(branch: &[pb::RequestOp]) -> Result<WriteBounds<'_>, Refusa
                 let success = check_open_branch(&nested.success)?;
                 let failure = check_open_branch(&nested.failure)?;
                 let deleted = least(success.deleted_from, failure.deleted_from);
-                (deleted, success.put_until.max(failure.put_until))
+                (deleted, success.highest_put.max(failure.highest_put))
             }
             _ => (None, None),
         };
         let overlaps = |from: Option<&[u8]>, until: Option<&[u8]>| from.is_some() && from <= until;
-        if overlaps(deleted, put_until) || overlaps(deleted_from, put) {
+        if overlaps(deleted, highest_put) || overlaps(deleted_from, put) {
             return Err(Refusal::DuplicateKey);
         }
         deleted_from = least(deleted_from, deleted);
-        put_until = put_until.max(put);
+        highest_put = highest_put.max(put);
     }
-    Ok(WriteBounds { deleted_from, put_until })
+    Ok(WriteBounds { deleted_from, highest_put })
 }
 
 fn least<'a>(one: Option<&'a [u8]>, other: Option<&'a [u8]>) -> Option<&'a [u8]> {

@@ -15,7 +15,7 @@ pub struct Disk {
     pub wal_fsync: Timing,
     /// Durations of writes to the log.
     pub wal_write: Timing,
-    /// Bytes written to the log.
+    /// Bytes written to the log. It only rises, but is a gauge, as in etcd.
     pub wal_bytes: Gauge,
     /// Durations of the store's commits.
     pub store_commit: Timing,

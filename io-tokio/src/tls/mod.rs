@@ -6,12 +6,13 @@
 //!   handshake ── Keyring::fresh ─────────────'     chain ──> Verifier: trusted? revoked? allowed?
 //! ```
 //!
-//! With a secret file (`secret`), a process issues its own certificate instead (`authority`).
+//! With `--secret-file`, there are no such files. All processes derive the same certificate
+//! authority from that shared secret, and each issues its own certificate: see the modules `secret`
+//! and `authority`.
 //!
 //! Invariants
-//! - A handshake uses certificates, keys, authorities and revocation lists that were read at most
-//!   [`LOOK_INTERVAL`] ago, or a second ago while a reload is in progress. Open connections stay
-//!   open.
+//! - Before a handshake, the files are checked for changes, at most once in [`LOOK_INTERVAL`].
+//!   Other handshakes wait for that check for at most a second. Open connections stay open.
 //! - Changed files that cannot be used have no effect but an error in the log; the previous ones
 //!   stay in use.
 //! - No session is resumed, so every connection is verified by the rules at its start.
@@ -128,6 +129,7 @@ impl Security {
     }
 
     /// Whether clients must have a certificate. As in etcd, naming authorities requires it as well.
+    /// With a self-signed certificate, nobody is verified, so no certificate is required.
     pub const fn must_clients_prove(&self) -> bool {
         self.self_made.is_none() && (self.asks_clients || self.trusted_ca.is_some())
     }

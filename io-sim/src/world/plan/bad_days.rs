@@ -1,8 +1,11 @@
-//! Adds incidents ("bad days") to the schedule of a cluster with `--join`: failing disks, machines
-//! that the operator retires, and restores with `--restore-from`.
+//! Adds incidents to the schedule of a cluster that manages its own members (`--join`): disks
+//! fail, the operator takes machines out of service ("retires" them), and empty machines restore
+//! the cluster from its backup (`--restore-from`).
 //!
-//! A schedule is everything that a seed decides before a run. `node` is the index of a machine,
-//! `rest` is a duration in nanoseconds, and `healing()` is the time at which faults end.
+//! A schedule is everything that a seed decides before a run. Its `plan` has the calls, the faults
+//! and the sizes (`shape`); its `setup` has settings, and further events. `node` is the index of a
+//! machine: the first `shape.nodes` are the initial members, and the others are spares. `rest` is a
+//! duration in nanoseconds, and `healing()` is the time at which faults end.
 
 use super::generate::{UPKEEP_MS, draw_times};
 use super::numbers::{NO, YES};
@@ -24,7 +27,8 @@ impl Schedule {
 
     /// Adds disk faults that last long enough for the cluster to replace the member.
     fn add_sick_disks(&mut self, rng: &mut Rng) {
-        // Members must learn of their free space after each start.
+        // Members measure their disks at this interval. Without it, a member that has restarted
+        // would never notice that its disk is full.
         self.plan.shape.upkeep_ms = UPKEEP_MS;
         for at in draw_times(15 * SECOND, &self.plan.shape, rng) {
             let node = rng.below(self.plan.shape.nodes);
@@ -51,22 +55,24 @@ impl Schedule {
     }
 
     fn add_restore_from(&mut self, rng: &mut Rng) {
-        let rest = *rng.pick(&[10, 1_000, 8_000]) * MILLISECOND;
-        let chance = per_mille(*rng.pick(&[0, 300])).into();
-        self.setup.push(Setup::RestoreFrom { rest, chance });
+        let read_time_max = *rng.pick(&[10, 1_000, 8_000]) * MILLISECOND;
+        let failure_chance = per_mille(*rng.pick(&[0, 300])).into();
+        self.setup.push(Setup::RestoreFrom { rest: read_time_max, chance: failure_chance });
         let machines = self.plan.machines() as u64;
         let end = self.plan.healing();
         let last = rng.below(self.plan.shape.nodes);
         let at = rng.between(end / 3, end / 2);
         let all_but_last = (0..machines).filter(|node| *node != last);
         let last_machine = match rng.below(12) {
-            // All other machines are emptied. The last one with data is stopped, or is emptied and
-            // later rolled back to an old copy of its disk, or is emptied for good.
+            // In these three cases all other machines are emptied, and must decide whether to
+            // restore. Here the last one keeps its data, but is off for a while.
             0 => vec![Setup::Stop { node: last, at, rest: end / 3 }],
+            // Its disk is copied at `at` and then emptied. After `age`, the copy is put back.
             1 => vec![
                 Setup::RollBack { node: last, at, age: rng.between(3, 9) * SECOND, rest: 0 },
                 Setup::Empty { node: last, at: at + 1, rest: SECOND },
             ],
+            // It is emptied for good.
             2 => vec![Setup::Empty { node: last, at: at + rng.below(4 * SECOND), rest: SECOND }],
             _ => return,
         };

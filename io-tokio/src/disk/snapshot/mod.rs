@@ -12,7 +12,7 @@
 //! - A received snapshot is valid only if it is complete: tables and keys are in strict order, the
 //!   number of rows and the checksum match, and everything is synced.
 //! - One snapshot is received at a time. The newest [`READY_MAX`] complete ones are kept.
-//! - Each chunk asks the disk budget. A snapshot that is refused leaves no files.
+//! - Each chunk is written only if the disk has room for it. A refused snapshot leaves no files.
 //!
 //! See etcd v3.7.1 `server/etcdserver/api/snap/db.go`, `api/rafthttp/snapshot_sender.go`
 

@@ -1,4 +1,4 @@
-//! A disk's free space, and the core's budget for it.
+//! A simulated disk's free space, and the server's own `DiskBudget`, which decides who may use it.
 //!
 //! `Work` is any writing other than to the log, such as a defragmentation. It takes no simulated
 //! time, but it asks the budget before each of its pieces, and other programs may take space before
