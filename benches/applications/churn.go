@@ -5,8 +5,8 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"encoding/base64"
 	"errors"
-	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -17,8 +17,12 @@ const (
 	// This rate fills a segment of the Raft log, whose size is fixed, in less than two minutes.
 	churnInterval = 100 * time.Millisecond
 	churnKeys     = 4
-	// A member does not cache values of 16 KiB or more.
-	churnValueBytes = 15_000
+	// A member stores the keys, but not the values, in fjall, its LSM tree. With this length, fjall
+	// fills its cache, its write buffers and a journal within two minutes. With short keys that takes
+	// hours, and looks like a leak of memory and of disk space.
+	churnKeyBytes = 3_000
+	// A member does not cache a key and a value of 16 KiB or more together.
+	churnValueBytes = 12_000
 	churnTTLSeconds = 10
 	// A member answers reads of its newest writes without its cache.
 	churnReadDelay = 15 * time.Second
@@ -74,12 +78,10 @@ func (c *churn) write(ctx context.Context) error {
 	}
 	prefix := "churn/" + rand.Text()
 	var puts []clientv3.Op
-	for number := range churnKeys {
-		// Random bytes cannot be compressed.
-		value := make([]byte, churnValueBytes)
-		rand.Read(value)
-		key := fmt.Sprint(prefix, number)
-		puts = append(puts, clientv3.OpPut(key, string(value), clientv3.WithLease(lease.ID)))
+	for range churnKeys {
+		key := prefix + base64.RawURLEncoding.EncodeToString(randomBytes(churnKeyBytes*3/4))
+		value := string(randomBytes(churnValueBytes))
+		puts = append(puts, clientv3.OpPut(key, value, clientv3.WithLease(lease.ID)))
 	}
 	response, err := writer.Txn(ctx).Then(puts...).Commit()
 	if err != nil {
@@ -88,6 +90,13 @@ func (c *churn) write(ctx context.Context) error {
 	c.reads = append(c.reads,
 		clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithRev(response.Header.Revision)))
 	return nil
+}
+
+// Random bytes cannot be compressed.
+func randomBytes(count int) []byte {
+	bytes := make([]byte, count)
+	rand.Read(bytes)
+	return bytes
 }
 
 // These reads fill the members' caches within the warm-up. The small values of the checked loads

@@ -5,11 +5,13 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -22,6 +24,7 @@ const (
 	compactions  countKind = "compactions"
 	bases        countKind = "backup bases"
 	logSegments  countKind = "rotations of the Raft log"
+	journals     countKind = "rotations of the store's journal"
 	auditLogs    countKind = "rotations of the audit log"
 	certificates countKind = "renewed certificates"
 	kills        countKind = "kills"
@@ -72,7 +75,7 @@ func (c *counts) forget(kind countKind) {
 // Returns a table of the counts, and a failure for each kind that never happened.
 func (c *counts) check(elapsed time.Duration) (table string, failures []string) {
 	kinds := []countKind{
-		checkedPuts, compactions, bases, logSegments, auditLogs, certificates,
+		checkedPuts, compactions, bases, logSegments, journals, auditLogs, certificates,
 		kills, restarts, retirements,
 	}
 	if *olderPath != "" {
@@ -92,16 +95,17 @@ func (c *counts) check(elapsed time.Duration) (table string, failures []string) 
 func (r *longRun) observeRotations(ctx context.Context) error {
 	m := r.steadyLeader
 	for kind, pattern := range map[countKind]string{
-		logSegments: "/data/member/wal/*.wal", auditLogs: "/audit-*.log",
+		logSegments: "/data/member/wal/*.wal",
+		journals:    "/data/member/store/*/*.jnl",
+		auditLogs:   "/audit-*.log",
 	} {
-		// The names are sorted, and the last is the newest.
 		names, err := filepath.Glob(m.disk() + pattern)
 		if err != nil {
 			return err
 		}
 		newest := ""
 		if len(names) > 0 {
-			newest = names[len(names)-1]
+			newest = slices.MaxFunc(names, compareNumberedNames)
 		}
 		r.counts.observe(kind, newest)
 	}
@@ -117,6 +121,11 @@ func (r *longRun) observeRotations(ctx context.Context) error {
 	leaf := connection.(*tls.Conn).ConnectionState().PeerCertificates[0]
 	r.counts.observe(certificates, string(leaf.Raw))
 	return nil
+}
+
+// The numbers of journals have no leading zeros, so a longer name has the higher number.
+func compareNumberedNames(a, b string) int {
+	return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b))
 }
 
 func (r *longRun) countLogLines() error {
