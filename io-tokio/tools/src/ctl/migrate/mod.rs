@@ -45,7 +45,7 @@ With --in-place, each member keeps its host, name and URLs, and clients stay con
 others. --all-at-once does the same with a short downtime, also for etcd 3.4 and 3.5. Otherwise a
 new member is added before an old one is removed.";
 
-const START: &str = "start Quorate with etcd's settings, changed as the table says";
+const START: &str = "start Quorate with etcd's settings, and any changes that the table names";
 
 /// A server program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

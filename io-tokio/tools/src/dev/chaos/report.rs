@@ -162,9 +162,10 @@ fn advise(faults: &[Fault]) -> String {
             Kind::Break | Kind::Cut => {
                 ("A watch must resume after the last event that it has got.", "break-and-cut")
             }
-            Kind::Lose => {
-                ("A write that times out may have happened: read before a repeat.", "lose")
-            }
+            Kind::Lose => (
+                "A write that times out may have happened: write a unique ID, and look for it.",
+                "lose",
+            ),
             Kind::Delay => ("A watch must begin at the revision after a read.", "delay"),
         };
         format!("  {rule} See docs/chaos.md#{section}\n")
