@@ -189,7 +189,7 @@ impl ParsedFlags {
             return self.parse_environment(environment).map(|()| self);
         }
         let mut loaded = Self::load(&path, &locate(&path))?;
-        let replaced = self.given_names(&environment);
+        let replaced = self.names_missing_in(&loaded, &environment);
         if !replaced.is_empty() {
             // The values are left out, because they may be secret.
             loaded.warnings.push(format!(
@@ -202,10 +202,21 @@ impl ParsedFlags {
         Ok(Self { lists: self.lists, refused: self.refused, ..loaded })
     }
 
-    /// Names the flags and variables that are set, apart from the one that names the file.
-    fn given_names(&self, environment: &BTreeMap<String, String>) -> Vec<String> {
+    /// Names the flags and variables that are set, and whose key the file lacks.
+    fn names_missing_in(
+        &self,
+        loaded: &Self,
+        environment: &BTreeMap<String, String>,
+    ) -> Vec<String> {
         let mut names = Vec::new();
-        for flag in KnownFlag::all().filter(|flag| !file::NOT_KEYS.contains(&flag.name())) {
+        for flag in KnownFlag::all() {
+            if loaded.is_given(flag) || file::NOT_KEYS.contains(&flag.name()) {
+                continue;
+            }
+            // The loss of such a list has a message of its own.
+            if written_lists::is_checked(flag.name()) {
+                continue;
+            }
             if self.is_given(flag) {
                 names.push(format!("--{}", flag.name()));
             }

@@ -445,11 +445,15 @@ fn config_file_overrides_flags_and_environment() {
     let path = path.to_str().unwrap();
     let flag = format!("--config-file={path}");
     for (words, variables, replaced) in [
-        (&["--name=x", flag.as_str()][..], &[("ETCD_NAME", "y")][..], Some("--name, ETCD_NAME")),
-        (&["--name=x"], &[("ETCD_CONFIG_FILE", path)], Some("--name")),
+        (&["--name=x", flag.as_str()][..], &[("ETCD_NAME", "y")][..], None),
+        (&["--name=x"], &[("ETCD_CONFIG_FILE", path)], None),
         (&["--backup-url=file:///b", &flag], &[], Some("--backup-url")),
-        (&[&flag], &[("ETCD_MAX_WALS", "2")], Some("ETCD_MAX_WALS")),
-        (&[&flag], &[("ETCD_NAME", ""), ("ETCD_VERSION", "3"), ("HOME", "/")], None),
+        (
+            &["--data-dir=d", &flag],
+            &[("ETCD_MAX_SNAPSHOTS", "2")],
+            Some("--data-dir, ETCD_MAX_SNAPSHOTS"),
+        ),
+        (&[&flag], &[("ETCD_DATA_DIR", ""), ("ETCD_VERSION", "3"), ("HOME", "/")], None),
     ] {
         let Ok(Outcome::Run { flags, warnings }) = outcome(words, variables) else { panic!() };
         assert_eq!(flags.name, "filed");

@@ -108,6 +108,11 @@ impl WrittenList {
     }
 }
 
+/// Whether this module reports the losses of that flag.
+pub(super) fn is_checked(flag: &str) -> bool {
+    LISTS.contains(&flag) || AUDIT.contains(&flag)
+}
+
 fn used_entries(flags: &Flags, flag: &str) -> Vec<String> {
     match flag {
         JOIN => list(&flags.join),
