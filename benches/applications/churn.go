@@ -5,7 +5,7 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"encoding/base64"
+	"encoding/hex"
 	"errors"
 	"sync/atomic"
 	"time"
@@ -18,7 +18,7 @@ const (
 	churnInterval = 100 * time.Millisecond
 	churnKeys     = 4
 	// A member stores the keys, but not the values, in fjall, its LSM tree. With this length, fjall
-	// fills its cache, its write buffers and a journal within two minutes. With short keys that takes
+	// fills its cache, its write buffers and a journal within minutes. With short keys that takes
 	// hours, and looks like a leak of memory and of disk space.
 	churnKeyBytes = 3_000
 	// A member does not cache a key and a value of 16 KiB or more together.
@@ -79,8 +79,8 @@ func (c *churn) write(ctx context.Context) error {
 	prefix := "churn/" + rand.Text()
 	var puts []clientv3.Op
 	for range churnKeys {
-		key := prefix + base64.RawURLEncoding.EncodeToString(randomBytes(churnKeyBytes*3/4))
-		value := string(randomBytes(churnValueBytes))
+		key := prefix + randomText(churnKeyBytes)
+		value := randomText(churnValueBytes)
 		puts = append(puts, clientv3.OpPut(key, value, clientv3.WithLease(lease.ID)))
 	}
 	response, err := writer.Txn(ctx).Then(puts...).Commit()
@@ -92,11 +92,12 @@ func (c *churn) write(ctx context.Context) error {
 	return nil
 }
 
-// Random bytes cannot be compressed.
-func randomBytes(count int) []byte {
-	bytes := make([]byte, count)
+// Hexadecimal digits compress to half. The store puts such values into compressed blocks, so reads
+// also fill its cache of blocks.
+func randomText(length int) string {
+	bytes := make([]byte, length/2)
 	rand.Read(bytes)
-	return bytes
+	return hex.EncodeToString(bytes)
 }
 
 // These reads fill the members' caches within the warm-up. The small values of the checked loads

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// A quarter must be longer than the slowest saw-teeth: the Raft log's segments, and the journal.
+// A quarter must be longer than the slowest saw-tooth, which is that of the Raft log's segments.
 const seriesTimeMin = 4 * 2 * time.Minute
 
 // A metric is a kind of series, and one panel of the chart.
