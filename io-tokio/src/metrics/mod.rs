@@ -31,6 +31,7 @@ mod facts;
 mod grpc;
 mod lease_ttls;
 mod limits;
+mod named;
 mod network;
 mod process;
 mod silent;
@@ -126,7 +127,11 @@ struct RegistryBuilder(Registry);
 
 impl RegistryBuilder {
     fn put<M: Metric + Clone>(&mut self, name: &str, help: &str, metric: M) -> M {
-        self.0.register(name, help, metric.clone());
+        self.0.register_collector(Box::new(named::NamedMetric {
+            name: name.to_owned(),
+            help: format!("{help}."),
+            metric: Box::new(metric.clone()),
+        }));
         metric
     }
 
