@@ -197,7 +197,7 @@ pub enum CompactionPriority {
     AtOnce,
     /// Pauses often, so that others have the disk most of the time.
     GivesWay,
-    /// Like `GivesWay`, but rewrites only the segments with the most garbage.
+    /// Like `GivesWay`, but rewrites only the segments with the most garbage, and small tables.
     Incremental,
 }
 

@@ -8,7 +8,8 @@
 //!    in step 3. No copy is listed before the last is written, so a move that is given up leaves
 //!    nothing behind.
 //! 2. The segments that the core [chooses](plan_rewrites) are copied without their garbage.
-//! 3. fjall merges its tables, which are small once they have no records.
+//! 3. fjall merges its tables, which are small once they have no records. An incremental run
+//!    merges only those that had loose records, or that have needless files.
 //!
 //! Each rewrite is atomic and durable, so a crash loses at most one of them. The replaced files
 //! go before the next one, unless a reader still needs them.
@@ -20,7 +21,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use fjall::Keyspace;
+use fjall::{AbstractTree as _, Keyspace};
 use quorate_core::disk_budget::{NoSpace, STORE_SEGMENT_BYTES, Work, plan_rewrites};
 use quorate_core::error::StorageFault;
 use quorate_core::storage::{Table, Write};
@@ -28,7 +29,7 @@ use tracing::{info, warn};
 
 use super::segments::{AppendedBlocks, PackedKey, Segment, SegmentFile};
 use super::{Change, Generation, blame_unreadable, store_fault};
-use crate::disk::budget::SpaceClaim;
+use crate::disk::budget::{self, SpaceClaim};
 use crate::disk::removal::FileToFree;
 use crate::disk::{CompactionPriority, fault};
 
@@ -39,6 +40,8 @@ const READERS_TIMEOUT: Duration = Duration::from_millis(500);
 const READERS_INTERVAL: Duration = Duration::from_millis(2);
 /// Interval of log lines while records are moved.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// A table of at most this size is so cheap to merge that it is worth it just to save files.
+const SMALL_TABLE_BYTES: u64 = 256 << 10;
 
 /// One run.
 pub(super) struct Defragmentation {
@@ -113,7 +116,7 @@ impl Defragmentation {
         }
         let needs_merge = |table: &&Keyspace| match *table == records {
             true => moved.is_ok() && (has_loose || !is_incremental),
-            false => !is_incremental,
+            false => !is_incremental || self.has_needless_files(table),
         };
         self.generation.keyspaces().filter(needs_merge).try_for_each(|table| self.merge(table))?;
         match moved {
@@ -276,6 +279,25 @@ impl Defragmentation {
         change.append(Vec::from_iter(copy));
         copied.into_iter().for_each(|key| change.write(removal(key.to_bytes())));
         change.commit().map(|()| last.is_some())
+    }
+
+    /// Whether a small, idle table should be merged because it has more files than its rows need.
+    /// fjall never merges files whose keys do not overlap, so a table such as that of the removed
+    /// members would gain a file, and an open descriptor, with each flush.
+    fn has_needless_files(&self, table: &Keyspace) -> bool {
+        // A table that is being written would soon have another file anyway.
+        if !table.tree.active_memtable().is_empty() {
+            return false;
+        }
+        if table.disk_space() > SMALL_TABLE_BYTES {
+            return false;
+        }
+        // A merge that waited for space would hold up the next run, which frees space.
+        if budget::observe(self.generation.path()).is_some_and(|(_, is_low)| is_low) {
+            return false;
+        }
+        let files_needed = if table.is_empty().is_ok_and(|is_empty| is_empty) { 0 } else { 1 };
+        table.table_count() > files_needed
     }
 
     /// Makes fjall merge all files of a table.

@@ -221,6 +221,41 @@ fn journal_is_removed_although_its_last_write_to_a_table_was_merged_away() {
     assert_eq!(rows(&*snapshot, Table::Lease, b"", b"").len(), 0);
 }
 
+#[test]
+fn incremental_defragmentation_merges_the_small_files_of_idle_tables() {
+    let root = memory_dir();
+    let mut store = Store::open(root.path()).unwrap();
+    let generation = Arc::clone(&store.generation);
+    let files_on_disk = |table| {
+        let folder = generation.table(table).path().join("tables");
+        std::fs::read_dir(folder).unwrap().count()
+    };
+    // fjall leaves three kinds of files alone: those with disjoint keys, a few with the same key,
+    // and one that has only removals.
+    let tables = [Table::MembersRemoved, Table::Members, Table::Alarm];
+    for index in 1..=3 {
+        let writes = vec![
+            put(Table::MembersRemoved, &[index], b"removed"),
+            put(Table::Members, b"same", &[index]),
+            remove(Table::Alarm, b"absent"),
+        ];
+        store.write(batch(index.into(), writes)).unwrap();
+        store.sync().unwrap();
+        for table in tables {
+            generation.table(table).rotate_memtable_and_wait().unwrap();
+        }
+    }
+    assert_eq!(tables.map(files_on_disk), [3, 3, 3]);
+
+    store.defragment_automatically()(CompactionPriority::Incremental).unwrap();
+    store.release().unwrap();
+
+    assert_eq!(tables.map(files_on_disk), [1, 1, 0]);
+    let snapshot = store.snapshot();
+    assert_eq!(tables.map(|table| rows(&*snapshot, table, b"", b"").len()), [3, 1, 0]);
+    assert_eq!(snapshot.get(Table::Members, b"same").unwrap().unwrap(), [3].as_slice());
+}
+
 /// Keys of the records that a reopened store has.
 fn records_found(root: &Path) -> Vec<u8> {
     let store = Store::open(root).unwrap();
