@@ -17,6 +17,8 @@ import (
 const (
 	sampleInterval = 2 * time.Second
 	mebibyte       = 1 << 20
+	// The length to which the store preallocates a journal. It begins the next one at about this size.
+	journalBytes = 64 * mebibyte
 )
 
 var (
@@ -105,11 +107,20 @@ func folderBytes(folder string) (sum int64, err error) {
 			return nil
 		}
 		if err == nil && !info.IsDir() {
-			sum += info.Size()
+			sum += reservedBytes(info)
 		}
 		return err
 	})
 	return sum, err
+}
+
+// A start of the member cuts off the unused part of the store's journal, which then takes minutes
+// to fill again. So a journal always counts in full, and only a further one is growth.
+func reservedBytes(file fs.FileInfo) int64 {
+	if filepath.Ext(file.Name()) == ".jnl" {
+		return max(file.Size(), journalBytes)
+	}
+	return file.Size()
 }
 
 // Repeats an action until it fails or the context ends.
