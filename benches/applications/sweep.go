@@ -6,7 +6,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -53,7 +56,22 @@ func (o outcome) has(f finding) bool {
 }
 
 func runAndCompare(ctx context.Context, s scenario) outcome {
-	return compare(s, func(s scenario) outcome { return startSandbox(ctx, s) })
+	return compare(s, func(s scenario) outcome {
+		result := startSandbox(ctx, s)
+		if len(result.Findings) == 0 {
+			return result
+		}
+		if err := keepLogs(filepath.Join(*logsPath, s.name())); err != nil {
+			result.fail("keeping the logs: %v", err)
+		}
+		return result
+	})
+}
+
+// The next round writes to the same folder, and may not have the finding.
+func keepLogs(folder string) error {
+	kept := folder + "-finding"
+	return errors.Join(os.RemoveAll(kept), os.Rename(folder, kept))
 }
 
 func compare(s scenario, run func(scenario) outcome) outcome {
