@@ -52,7 +52,20 @@ func (c *cluster) start() {
 		c.members = append(c.members, must(member, member.Start()))
 		c.endpoints = append(c.endpoints, client)
 	}
-	time.Sleep(3 * time.Second)
+	c.waitUntilHealthy()
+}
+
+// The limit only ends a hang.
+func (c *cluster) waitUntilHealthy() {
+	for begun := time.Now(); ; time.Sleep(200 * time.Millisecond) {
+		output, err := c.command("ctl endpoint health").CombinedOutput()
+		if err == nil {
+			return
+		}
+		if time.Since(begun) > time.Minute {
+			panic(fmt.Sprintf("the members do not start: %s", output))
+		}
+	}
 }
 
 func (c *cluster) stop() {
