@@ -103,7 +103,8 @@ fn empty_machines_never_outvote_the_last_one_with_data() {
     let_pass(Duration::from_secs(3));
     assert!(machines.cluster.members.iter().all(|it| !it.log().contains(READY)));
     machines[2].kill();
-    Tool::of_server().run(&["recover", text(&machines[2].data_dir)]);
+    // The check reads the whole history, which a recovery otherwise marks as compacted.
+    Tool::of_server().run(&["recover", "--keep-revisions", text(&machines[2].data_dir)]);
     machines[2].spawn();
     machines.wait_for_voters(&[2, 0, 1]);
     let load = Load::go_on(recorder, &machines.ports(), 1..2, Duration::from_millis(20));
