@@ -26,6 +26,9 @@ const (
 	churnTTLSeconds = 10
 	// A member answers reads of its newest writes without its cache.
 	churnReadDelay = 15 * time.Second
+	// A member caches a list only in whole leaves of its index, and a leaf has two of these keys.
+	churnListKeys = 6
+	churnPrefix   = "churn/"
 
 	// Kubernetes compacts every five minutes, which is 8,640 times in a month.
 	compactionInterval = 400 * time.Millisecond
@@ -66,7 +69,7 @@ type churn struct {
 }
 
 func (c *churn) step(ctx context.Context) error {
-	return errors.Join(c.write(ctx), c.read(ctx))
+	return errors.Join(c.write(ctx), c.read(ctx), c.list(ctx))
 }
 
 // Each key and each lease is new, so whatever a member keeps of an expired one adds up.
@@ -76,7 +79,7 @@ func (c *churn) write(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	prefix := "churn/" + rand.Text()
+	prefix := churnPrefix + rand.Text()
 	var puts []clientv3.Op
 	for range churnKeys {
 		key := prefix + randomText(churnKeyBytes)
@@ -108,8 +111,19 @@ func (c *churn) read(ctx context.Context) error {
 	}
 	oldest := c.reads[0]
 	c.reads = c.reads[1:]
+	return c.askMembers(ctx, oldest)
+}
+
+// Lists have a cache of their own, which the reads above fill too slowly for the warm-up.
+func (c *churn) list(ctx context.Context) error {
+	end := clientv3.WithRange(clientv3.GetPrefixRangeEnd(churnPrefix))
+	from := churnPrefix + rand.Text()
+	return c.askMembers(ctx, clientv3.OpGet(from, end, clientv3.WithLimit(churnListKeys)))
+}
+
+func (c *churn) askMembers(ctx context.Context, read clientv3.Op) error {
 	for _, member := range c.members {
-		if _, err := member.Do(ctx, oldest); err != nil {
+		if _, err := member.Do(ctx, read); err != nil {
 			return err
 		}
 	}

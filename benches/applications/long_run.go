@@ -41,6 +41,9 @@ func longRunFlags(m *machine) []string {
 		"--backup-url=" + backupURL, "--backup-retention=1m",
 		"--snapshot-count=1000", "--snapshot-catchup-entries=500",
 		"--corrupt-check-time=2m",
+		// Without a limit, the caches follow the size of the data in steps of about 9 MiB, and two such
+		// steps look like a leak. With this limit, the load keeps the caches at their largest size.
+		"--memory-limit-bytes=536870912",
 		// No other log gets enough lines to rotate at the smallest size.
 		"--audit-log=" + m.disk() + "/audit.log", "--audit-write-prefix=*", "--audit-read-prefix=*",
 		`--log-rotation-config-json={"maxsize": 1, "maxbackups": 1}`,
