@@ -68,7 +68,7 @@ async def wait_until(client, prefix, holds):
 
 @asynccontextmanager
 async def session(client, ttl=5):
-    """A lease for the time of a `with` block, which is cancelled if the lease is lost."""
+    """A lease for the time of a `with` block, which ends the program if the lease is lost."""
     started = asyncio.get_running_loop().time()
     lease = await client.lease(ttl)
     owner = asyncio.current_task()
@@ -76,6 +76,10 @@ async def session(client, ttl=5):
     keeping.add_done_callback(lambda task: task.cancelled() or owner.cancel())
     try:
         yield lease
+    except asyncio.CancelledError:
+        if keeping.done():
+            raise SystemExit("the lease is lost: start this program again") from None
+        raise
     finally:
         keeping.cancel()
         # What hangs on the lease is gone at once instead of after its time.
