@@ -351,7 +351,7 @@ fn go_example_of_the_page_is_wrong_and_right_as_it_says() {
 }
 
 #[test]
-#[release_tier(covered_by = "examples::examples_behave_as_documented")]
+#[ignore = "its leases of 3 s need a quiet machine: .ci/release runs it alone"]
 fn own_tools_and_examples_pass() {
     find_client("dig");
     find_client("etcdctl");
