@@ -11,16 +11,22 @@ use super::tools::run_until;
 use super::{assert_equal_hashes, joiner, start_etcds_with};
 use crate::members::{add_learner, promote};
 use crate::support::ctl::Ctl;
-use crate::support::{Cluster, Member, Options, is_quick, reference_etcd, wait_for, wire};
+use crate::support::offline::{ctl_command, outcome};
+use crate::support::{
+    Cluster, Member, Options, assert_eventually, find_optional_client, is_quick, reference_etcd,
+    wait_for, wire,
+};
 
 /// A setting of a member.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Setting {
     None,
     Flag(&'static str, &'static str),
-    /// etcd does not show its variables.
+    /// Only a tool on the machine of an etcd sees its variables.
     Variable(&'static str, &'static str),
 }
+
+const SLOW: Setting = Setting::Variable("ETCD_ELECTION_TIMEOUT", "2000");
 
 impl Setting {
     fn give(self, member: &mut Member) {
@@ -72,17 +78,43 @@ fn assert_not_promoted(cases: &[(Setting, Setting, &str)]) {
 
 #[test]
 fn learner_with_other_flags_than_etcd_is_not_promoted() {
-    let slow = Setting::Variable("ETCD_ELECTION_TIMEOUT", "2000");
     let two = Setting::Variable("ETCD_MAX_LEARNERS", "2");
     assert_not_promoted(&[
         (Setting::Flag("election-timeout", "2000"), Setting::None, "--election-timeout is"),
-        (slow, Setting::None, "the shortest lease, in seconds, is"),
-        (Setting::None, slow, "the shortest lease, in seconds, is"),
+        (SLOW, Setting::None, "--election-timeout is"),
+        (Setting::None, SLOW, "--election-timeout is"),
         (Setting::Flag("max-learners", "2"), Setting::None, "--max-learners is"),
         (Setting::None, two, "--max-learners is 2 on m1, and m0 does not show its own"),
     ]);
-    let (cluster, _) = start(slow, slow);
+    let (cluster, _) = start(SLOW, SLOW);
     migrate_until(&cluster, "done: promote m1");
+}
+
+/// Returns a command whose program sees no other process, as if it ran on another machine.
+fn on_another_machine(command: &Command) -> Command {
+    let mut unshare = Command::new(find_optional_client("unshare"));
+    unshare.args(["--pid", "--fork", "--mount-proc"]);
+    unshare.arg(command.get_program()).args(command.get_args());
+    unshare.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    unshare
+}
+
+#[test]
+#[release_tier(covered_by = "mixed::refusals::learner_with_other_flags_than_etcd_is_not_promoted")]
+fn leases_reveal_the_election_timeout_of_an_etcd_on_another_machine() {
+    if outcome(&mut on_another_machine(&Command::new("true"))).is_err() {
+        quorate_test_harness::ignore("no right to create a namespace of processes");
+    }
+    let refusal = "cannot continue the migration: the shortest lease, in seconds, is";
+    for (of_etcd, of_quorate) in [(SLOW, Setting::None), (Setting::None, SLOW)] {
+        let (cluster, _) = start(of_etcd, of_quorate);
+        let migrate = ctl_command(&cluster.members[0].url(), "migrate --do");
+        assert_eventually(&refusal.to_owned(), || {
+            let (Ok(printed) | Err(printed)) = outcome(&mut on_another_machine(&migrate));
+            if printed.contains(refusal) { refusal.to_owned() } else { printed }
+        });
+        assert!(is_still_learner(&cluster), "{of_etcd:?}, {of_quorate:?}");
+    }
 }
 
 #[test]
