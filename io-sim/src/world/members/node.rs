@@ -119,6 +119,8 @@ pub(crate) struct Node<F: Factory> {
     pub(crate) rng: Rng,
     pub(crate) replica_inbox: Inbox<ReplicaInput>,
     pub(crate) state_inbox: Inbox<StateInput>,
+    /// Whether a read of history runs, whose result the state awaits.
+    pub(crate) is_reading_history: bool,
     pub(crate) turns: [Turn; 2],
     /// End of the last of its pauses, which may overlap.
     pub(crate) paused_until: u64,
@@ -197,6 +199,7 @@ impl<F: Factory> Node<F> {
             rng,
             replica_inbox: Inbox::default(),
             state_inbox: Inbox::default(),
+            is_reading_history: false,
             turns: [Turn::default(); 2],
             paused_until: 0,
             lag: ApplyLag::default(),
@@ -390,12 +393,13 @@ impl<F: Factory> Node<F> {
         self.is_up() && self.is_member() && self.restored_at.is_none()
     }
 
-    /// Whether it runs, and has nothing under way: no turn, no input, and no write to its disk.
+    /// Whether it runs, and has nothing under way: no turn, no input, and no work on its disk.
     pub(crate) fn is_quiet(&self) -> bool {
         self.is_up()
             && self.turns.iter().all(|turn| !turn.is_running && !turn.is_due)
             && self.replica_inbox.is_empty()
             && self.state_inbox.is_empty()
+            && !self.is_reading_history
             && self.disk.log.is_idle()
             && self.disk.store.is_idle()
     }
@@ -505,6 +509,7 @@ impl<F: Factory> Node<F> {
         self.boot += 1;
         self.replica_inbox.clear();
         self.state_inbox.clear();
+        self.is_reading_history = false;
         self.turns = [Turn::default(); 2];
         self.paused_until = 0;
         self.planned_crash = None;

@@ -270,10 +270,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         // In production, the reading thread may have to wait for a processor, or for the disk.
         let at = self.orders[node].delay(usual_end, 20 * MILLISECOND);
         self.note_step(node, Part::State, at);
+        self.nodes[node].is_reading_history = true;
         self.queue.push(at, Class::Disk, Event::HistoryRead(node, self.nodes[node].boot, read));
     }
 
     pub(crate) fn complete_history_read(&mut self, node: usize, read: &HistoryRead) {
+        self.nodes[node].is_reading_history = false;
         // Injected read faults must happen inside a call of the state, where their effect is
         // checked. If one is pending, return nothing, so that the state does the read itself.
         let input = match self.nodes[node].read_fault {
