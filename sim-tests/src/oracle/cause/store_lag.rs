@@ -38,7 +38,11 @@ impl StoreLag {
     /// The time until which further entries may wait for the store, if they may wait now.
     pub(super) fn delays_until(&self, now: Time, config: &Config) -> Option<Time> {
         let bytes_max = config.store_lag_bytes_max.max(config.log_bytes_max);
-        (self.bytes >= bytes_max && now <= self.slow_until).then_some(self.slow_until)
+        // A sync also covers later batches that asked for none. The member counts those as unsynced
+        // until its next request, which is due after so many bytes.
+        let uncounted_max = config.log_bytes_max / 8;
+        let is_at_bound = self.bytes + uncounted_max >= bytes_max;
+        (is_at_bound && now <= self.slow_until).then_some(self.slow_until)
     }
 }
 
@@ -50,7 +54,7 @@ mod tests {
     fn only_a_slow_store_at_the_bound_delays_entries() {
         let mut config = Config::default();
         config.store_lag_bytes_max = 100;
-        config.log_bytes_max = 10;
+        config.log_bytes_max = 80;
         let entry = |index, bytes| Entry {
             index: LogIndex(index),
             data: vec![0; bytes].into(),
@@ -58,7 +62,7 @@ mod tests {
         };
         let mut lag = StoreLag::default();
         lag.on_slow(Time(50));
-        lag.on_committed(&[entry(1, 60), entry(2, 39)]);
+        lag.on_committed(&[entry(1, 60), entry(2, 29)]);
         assert_eq!(lag.delays_until(Time(10), &config), None);
         lag.on_committed(&[entry(3, 1)]);
         assert_eq!(lag.delays_until(Time(10), &config), Some(Time(50)));
