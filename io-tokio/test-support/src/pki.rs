@@ -125,7 +125,10 @@ impl Authority {
     /// Issues a certificate into files with this name.
     pub fn issue(&self, file: &str, wanted: &CertificateSpec<'_>) -> Issued {
         let key = KeyPair::generate_for(wanted.algorithm).expect("a key");
-        let cert = wanted.params().signed_by(&key, &self.issuer).expect("a certificate");
+        let mut params = wanted.params();
+        // Python refuses a certificate without this extension.
+        params.use_authority_key_identifier_extension = true;
+        let cert = params.signed_by(&key, &self.issuer).expect("a certificate");
         write_pair(&self.dir, file, &cert.pem(), &key)
     }
 

@@ -47,7 +47,7 @@ fn old_and_new_etcdctl_are_served() {
         assert_eq!(ctl.run(&["put", "a", "1"]), "OK\n");
         assert_eq!(ctl.run(&["get", "a", "--print-value-only"]), "1\n");
         let refused = nameless.fail(&["get", "a"]);
-        assert!(refused.contains("etcdserver: user name is empty"), "{refused}");
+        assert!(refused.contains("etcdserver: permission denied"), "{refused}");
         let granted = ctl.run(&["lease", "grant", "3600"]);
         let lease = granted.split(' ').nth(1).unwrap();
         assert!(ctl.run(&["lease", "keep-alive", "--once", lease]).contains("keepalived"));

@@ -202,7 +202,9 @@ function identity() {
 }
 
 async function main() {
-  const client = new Etcd3({ hosts: urls, ...identity() });
+  // Node refuses an IP address as the name of a TLS server, and grpc-js would pass it as one.
+  const hosts = urls.map((url) => url.replace('https://127.0.0.1', 'https://localhost'));
+  const client = new Etcd3({ hosts, ...identity() });
   for (const name of process.argv.slice(3)) {
     await steps[name](client);
     console.log(name);
