@@ -332,10 +332,14 @@ impl Member {
         status.lines().find_map(|line| line.strip_prefix(kind)).expect("a line of it").to_owned()
     }
 
-    /// Sends a signal to its process.
+    /// Sends a signal to its process. After SIGSTOP, waits until all its threads have stopped: on a
+    /// busy machine, they could still serve the next call.
     pub(crate) fn signal(&self, signal: Signal) {
         let child = self.child.as_ref().expect("a running member");
         kill_process(Pid::from_child(child), signal).expect("a signal to our own child");
+        if signal == Signal::STOP {
+            wait_for("a frozen process", || is_frozen(child));
+        }
     }
 
     /// Kills its process as in a power failure, and waits for its end.
@@ -375,4 +379,14 @@ impl Drop for Member {
             let _ = child.wait();
         }
     }
+}
+
+/// Whether no thread of the process can run.
+fn is_frozen(child: &Child) -> bool {
+    let threads = fs::read_dir(format!("/proc/{}/task", child.id())).expect("our own child");
+    threads.flatten().all(|thread| {
+        // A thread that has ended has no status, or that of a zombie.
+        let Ok(status) = fs::read_to_string(thread.path().join("status")) else { return true };
+        status.contains("State:\tT") || status.contains("State:\tZ")
+    })
 }
