@@ -198,8 +198,11 @@ fn namesake_is_retired_by_its_id_and_never_recovered() {
     machines.ctl(3, "put key kept");
     [0, 1].into_iter().for_each(|at| machines.wipe(at));
     (0..3).for_each(|at| machines[at].spawn());
-    at_all(&machines, &format!("cluster recover {id} --wait=2s")).unwrap_err();
-    at_all(&machines, "cluster recover").unwrap();
+    // The retired member ends meanwhile, and its empty machine answers no call. With the usual
+    // timeout of tests, a single call to it would outlast the whole wait.
+    let recover = "--command-timeout=5s cluster recover";
+    at_all(&machines, &format!("{recover} {id} --wait=2s")).unwrap_err();
+    at_all(&machines, recover).unwrap();
     assert_eq!(value(&machines, 3), "kept");
 }
 
