@@ -23,6 +23,7 @@ impl Canonical for ToState {
             Self::TakeSnapshot => tag(7, out),
             Self::Election { is_under_way } => tag(8, out).put(is_under_way),
             Self::LogEnd { term, index } => tag(9, out).put(term).put(index),
+            Self::ProposalReturned { id, in_term } => tag(10, out).put(id).put(in_term),
         };
     }
 }

@@ -50,6 +50,10 @@ super::inputs! {
         /// The log of this member, which has no leader, ends with this entry.
         #[doc(hidden)]
         LogEnd { term: Term, index: LogIndex },
+        /// The leader of that term has returned this proposal, because it had waited through a
+        /// silence of this member. That attempt will never enter the log.
+        #[doc(hidden)]
+        ProposalReturned { id: RequestId, in_term: Term },
     }
 }
 

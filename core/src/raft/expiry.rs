@@ -69,10 +69,10 @@ impl LeaderClock {
         }
     }
 
-    /// The expiry of a proposal with this deadline; 0 if the leader of that term sends no
-    /// timestamps.
-    pub(crate) fn expiry(&self, term: Term, deadline: Time) -> u64 {
-        self.best.filter(|best| best.term == term).map_or(0, |best| best.lower_bound_at(deadline))
+    /// The least timestamp that the leader of that term has at `time`; 0 if it sends no timestamps.
+    /// At a proposal's deadline, this is its expiry.
+    pub(crate) fn lower_bound_at(&self, term: Term, time: Time) -> u64 {
+        self.best.filter(|best| best.term == term).map_or(0, |best| best.lower_bound_at(time))
     }
 }
 
@@ -90,7 +90,7 @@ mod tests {
     fn proposal_expires_before_its_deadline_on_a_slow_clock() {
         let mut clock = LeaderClock::default();
         clock.handle_timestamp(ms(1_000), TERM, timestamp(ms(50_000)));
-        let expiry = clock.expiry(TERM, ms(9_000));
+        let expiry = clock.lower_bound_at(TERM, ms(9_000));
         assert_eq!([56_999, 57_000].map(|at| has_expired(expiry, ms(at))), [false, true]);
     }
 
@@ -99,9 +99,9 @@ mod tests {
         let mut clock = LeaderClock::default();
         clock.handle_timestamp(ms(0), TERM, timestamp(ms(0)));
         clock.handle_timestamp(ms(4_000), TERM, timestamp(ms(100)));
-        assert_eq!(clock.expiry(TERM, ms(8_000)), timestamp(ms(7_000)));
+        assert_eq!(clock.lower_bound_at(TERM, ms(8_000)), timestamp(ms(7_000)));
         clock.handle_timestamp(ms(4_000), TERM, timestamp(ms(4_000)));
-        assert_eq!(clock.expiry(TERM, ms(8_000)), timestamp(ms(7_500)));
+        assert_eq!(clock.lower_bound_at(TERM, ms(8_000)), timestamp(ms(7_500)));
     }
 
     #[test]
@@ -110,9 +110,12 @@ mod tests {
         let next = Term(4);
         clock.handle_timestamp(ms(0), TERM, timestamp(ms(50_000)));
         clock.handle_timestamp(ms(0), next, 0);
-        assert!(!has_expired(clock.expiry(next, ms(0)), Time::FAR), "that leader sends none");
+        assert!(
+            !has_expired(clock.lower_bound_at(next, ms(0)), Time::FAR),
+            "that leader sends none"
+        );
         clock.handle_timestamp(ms(0), next, timestamp(ms(7)));
         clock.handle_timestamp(ms(0), TERM, timestamp(ms(50_000)));
-        assert_eq!(clock.expiry(next, ms(0)), timestamp(ms(7)));
+        assert_eq!(clock.lower_bound_at(next, ms(0)), timestamp(ms(7)));
     }
 }

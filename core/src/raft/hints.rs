@@ -24,6 +24,9 @@
 //! | `MsgAppResp` | `context` | [`UNWATCHED`] |
 //! | `MsgApp`, `MsgHeartbeat`, `MsgSnap` | `request_snapshot` | a [timestamp](super::expiry) |
 //! | `MsgProp` | `index` of each entry | the timestamp at which it expires |
+//! | `MsgProp` | `request_snapshot` | the timestamp at which it was made |
+//! | `MsgProp` from a leader | `reject` | the leader [returns](super::silences) proposals |
+//! | that message | `index` of each entry | the ID of a returned proposal |
 
 use core::cmp::Reverse;
 

@@ -58,5 +58,6 @@ pub(crate) mod pointers;
 pub(crate) mod priorities;
 mod raw_node;
 pub(crate) mod read_quorum;
+pub(crate) mod silences;
 pub(crate) mod unapplied;
 pub(crate) mod unsynced;

@@ -65,7 +65,7 @@ pub struct Event {
     #[prost(
         oneof = "Action",
         tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, \
-                24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34"
+                24, 25, 26, 27, 28, 29, 30, 31, 32, 33, 34, 35"
     )]
     pub action: Option<Action>,
 }
@@ -173,6 +173,9 @@ pub enum Action {
     /// `HistoryRead`, without the slices: the replayed state reads them itself
     #[prost(message, tag = "34")]
     HistoryRead(()),
+    /// `ProposalReturned`
+    #[prost(message, tag = "35")]
+    ProposalReturned(Pair),
 }
 
 /// A drain, and an outline of what it took.
@@ -392,6 +395,9 @@ impl Action {
             ToState::ProposalDropped { id, in_term } => {
                 Self::ProposalDropped(pair(id.get(), in_term.get()))
             }
+            ToState::ProposalReturned { id, in_term } => {
+                Self::ProposalReturned(pair(id.get(), in_term.get()))
+            }
             ToState::Role(role) => Self::Role(role.into()),
             ToState::Followers(followers) => Self::Followers(followers.into()),
             ToState::TakeSnapshot => Self::TakeSnapshot(()),
@@ -454,6 +460,9 @@ impl Action {
             }
             Self::ProposalDropped(Pair { first, second }) => {
                 relayed(ToState::ProposalDropped { id: RequestId(first), in_term: Term(second) })
+            }
+            Self::ProposalReturned(Pair { first, second }) => {
+                relayed(ToState::ProposalReturned { id: RequestId(first), in_term: Term(second) })
             }
             Self::Role(role) => relayed(ToState::Role(role.into())),
             Self::Followers(followers) => relayed(ToState::Followers(followers.into())),

@@ -116,6 +116,7 @@ fn other_inputs_round_trip() {
         StateInput::FromReplica(ToState::BarrierReached { context, index: LogIndex(8) }),
         StateInput::FromReplica(ToState::BarrierLost { context }),
         StateInput::FromReplica(ToState::ProposalDropped { id: RequestId(7), in_term: Term(1) }),
+        StateInput::FromReplica(ToState::ProposalReturned { id: RequestId(7), in_term: Term(1) }),
         StateInput::FromReplica(ToState::Role(role(None))),
         StateInput::FromReplica(ToState::Role(role(Some(FROM)))),
         StateInput::FromReplica(ToState::Followers(Followers {

@@ -30,6 +30,7 @@
 mod gateway_messages;
 mod libraries;
 mod required_leader;
+mod resets;
 mod resume_points;
 
 use alloc::collections::BTreeMap;
@@ -39,6 +40,7 @@ pub use gateway_messages::{GatewayQuestion, GatewayReport};
 use libraries::SHORT_TROUBLE_MAX;
 pub use libraries::{Library, Price};
 pub use required_leader::LeaderNeed;
+pub use resets::Resets;
 pub use resume_points::ResumePoints;
 
 use crate::ids::LogIndex;

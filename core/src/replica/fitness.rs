@@ -43,7 +43,7 @@ impl Replica {
     }
 
     fn contact(&self, fitness: &Fitness) -> Contact {
-        let is_silent = |it: &MemberId| fitness.is_silent(self.now, self.heard.get(it).copied());
+        let is_silent = |it: &MemberId| fitness.is_silent(self.now, self.last_heard(*it));
         let role = self.node.role();
         if !role.is_leader && role.leader.is_some_and(|leader| !is_silent(&leader)) {
             return Contact::Follows;

@@ -198,7 +198,7 @@ impl Replica {
         // Heartbeats and their answers came at each tick, until the quorum or the leader was lost.
         let recently = self.now - ELECTIONS_MAX * self.election_timeout;
         let heard_since = recently.max(since - self.election_timeout / 2);
-        let is_silent = |member: &MemberId| self.heard.get(member) < Some(&heard_since);
+        let is_silent = |member: &MemberId| self.last_heard(*member) < Some(heard_since);
         let (silent, answering): (Vec<_>, Vec<_>) =
             self.node.expected_senders().into_iter().partition(is_silent);
         // Voters have no reason to speak to a learner while nobody leads.
@@ -215,6 +215,10 @@ impl Replica {
 
     /// Whether that member was heard from within an election timeout.
     pub(super) fn has_heard(&self, member: MemberId) -> bool {
-        self.heard.get(&member).is_some_and(|at| self.now.since(*at) < self.election_timeout)
+        self.last_heard(member).is_some_and(|at| self.now.since(at) < self.election_timeout)
+    }
+
+    pub(super) fn last_heard(&self, member: MemberId) -> Option<Time> {
+        self.heard.get(&member).map(|heard| heard.last_at)
     }
 }

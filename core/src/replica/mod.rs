@@ -33,6 +33,7 @@ mod lost_data;
 mod outgoing;
 mod proposals;
 mod required_entry;
+mod returns;
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
@@ -63,6 +64,7 @@ use crate::raft::own_disk_lag::OwnDiskLag;
 use crate::raft::pointers::Pointers;
 use crate::raft::priorities::Priorities;
 use crate::raft::read_quorum::ReadQuorum;
+use crate::raft::silences::{Heard, silence_min};
 use crate::raft::unapplied::ApplyBacklog;
 use crate::raft::unsynced::{UnsyncedBatch, UnsyncedBatches};
 use crate::schema::origin::Origin;
@@ -98,11 +100,13 @@ pub struct Replica {
     proposes_from: Time,
     /// The deadline of the proposal that comes next.
     next_deadline: Option<(RequestId, Time)>,
+    /// How many proposals leaders can return. A peer that returned more would fill the queue to
+    /// `State`.
+    returnable: usize,
     /// When the log last finished a sync.
     synced_at: Time,
     forwarded: ForwardedProposals,
-    /// When each member was last heard from.
-    heard: BTreeMap<MemberId, Time>,
+    heard: BTreeMap<MemberId, Heard>,
     election_timeout: Duration,
     followers: Followers,
     backlog: ApplyBacklog,
@@ -191,6 +195,7 @@ impl Replica {
             proposals: Vec::new(),
             proposes_from: Time::ZERO,
             next_deadline: None,
+            returnable: 0,
             synced_at: Time::ZERO,
             forwarded: ForwardedProposals::default(),
             heard: BTreeMap::new(),
@@ -295,7 +300,8 @@ impl Replica {
             return self.note_heard(from, term);
         }
         if self.node.has_member(from) {
-            self.heard.insert(from, self.now);
+            let heard = self.heard.entry(from).or_insert(Heard::first(self.now));
+            heard.handle_message(self.now, silence_min(self.tick));
             let is_answer =
                 matches!(message.r#type(), MessageType::MsgAppResp | MessageType::MsgHeartbeatResp);
             if is_answer && self.role.is_leader {
@@ -315,6 +321,9 @@ impl Replica {
 
     /// Gives raft a message, which may have waited since its sender was heard.
     fn step_message(&mut self, from: MemberId, mut message: raftpb::Message) {
+        if returns::is_return(&message) {
+            return self.handle_return(from, &message);
+        }
         let is_proposal = message.r#type() == MessageType::MsgProp;
         if is_proposal && self.runs_etcd(from) {
             // etcd's followers do not say for which term a proposal is, and never repeat it.
@@ -323,7 +332,7 @@ impl Replica {
         if is_proposal && self.node.is_handing_over() {
             return self.forwarded.push(from, message);
         }
-        if is_proposal && !self.drop_expired(from, &mut message) {
+        if is_proposal && !self.screen_proposals(from, &mut message) {
             return;
         }
         self.node.drop_unproven_commit(&mut message);

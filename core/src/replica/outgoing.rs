@@ -26,6 +26,9 @@ impl Replica {
         if message.r#type() == MessageType::MsgVote {
             self.node.note_votes_asked(message.term);
         }
+        if message.r#type() == MessageType::MsgProp && !message.reject {
+            self.note_forwarded(message.entries.len());
+        }
         let to = MemberId(message.to);
         match self.pinned.output(to, Box::new(message)) {
             Some(output) => self.outputs.push_back(output),

@@ -13,6 +13,7 @@ use super::Replica;
 use crate::ids::{MemberId, RequestId, Term};
 use crate::limits::PENDING_BYTES_MAX;
 use crate::member::{ReplicaOutput, ToState};
+use crate::raft::silences::SILENCE_MIN;
 use crate::storage::EntryKind;
 use crate::time::Time;
 
@@ -70,7 +71,7 @@ impl ForwardedProposals {
 }
 
 /// A pause of this fraction (1/2) of the election timeout is long enough for clients to have given
-/// up.
+/// up. So is one of [`SILENCE_MIN`], because a gateway does not know the cluster's timers.
 const PAUSE_PART: u32 = 2;
 /// A sync of the log that takes this fraction (1/10) of the heartbeat interval may be hanging.
 const SYNC_PART: u32 = 10;
@@ -80,7 +81,8 @@ impl Replica {
     /// tick.
     pub(super) fn advance(&mut self, now: Time) {
         self.now = self.now.max(now);
-        let has_paused = self.now.since(self.next_tick) >= self.election_timeout / PAUSE_PART;
+        let pause_min = SILENCE_MIN.min(self.election_timeout / PAUSE_PART);
+        let has_paused = self.now.since(self.next_tick) >= pause_min;
         // During a pause of this process, callers may have given up, repeated their writes
         // elsewhere, and gone on. So proposals wait for a tick, in which the state can withdraw
         // those writes.
@@ -139,7 +141,7 @@ impl Replica {
         let is_refused = |p: &Proposal| !self.node.propose_change(p.data.clone());
         refused.extend(changes.into_iter().filter(is_refused));
         let clock = self.leader_clock.as_ref();
-        let expiry = |p: &Proposal| Some(clock?.expiry(role.term, p.deadline?));
+        let expiry = |p: &Proposal| Some(clock?.lower_bound_at(role.term, p.deadline?));
         let entries = wanted.iter().map(|p| (p.data.clone(), expiry(p).unwrap_or(0)));
         if !wanted.is_empty() && !self.node.propose(entries) {
             refused.extend(wanted);

@@ -3,7 +3,7 @@
 //! ```text
 //!   insert --> unsent --send--> sent in term 4 --applied--> removed
 //!                ^                   |
-//!                '---- lost: an entry of term 5 is applied, or the replica refused it
+//!                '---- lost: an entry of term 5 is applied, or it is refused or returned
 //! ```
 //!
 //! A proposal can enter the log only during the term in which it was sent. So a member that has
@@ -227,7 +227,7 @@ impl Pending {
         self.waiting.get(&id).is_some_and(|proposal| proposal.sent_in == Some(term))
     }
 
-    /// Makes `id` unsent again after the replica refused it. False if it cannot be repeated.
+    /// Makes `id` unsent again after it was refused or returned. False if it cannot be repeated.
     pub(crate) fn take_back(&mut self, id: RequestId) -> bool {
         match self.waiting.get_mut(&id) {
             Some(proposal) if proposal.data.is_some() => {

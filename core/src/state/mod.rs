@@ -317,6 +317,7 @@ impl State {
             ToState::BarrierReached { context, index } => self.handle_reached(context, index),
             ToState::BarrierLost { .. } => {}
             ToState::ProposalDropped { id, in_term } => self.handle_dropped(id, in_term),
+            ToState::ProposalReturned { id, in_term } => self.handle_returned(id, in_term),
             ToState::Role(role) => self.handle_role(role),
             ToState::Election { is_under_way } => {
                 self.facts.is_electing = is_under_way;

@@ -230,6 +230,20 @@ impl State {
         }
     }
 
+    /// Proposes again what the leader has [returned](crate::raft::silences), unless its caller has
+    /// gone.
+    pub(super) fn handle_returned(&mut self, id: RequestId, in_term: Term) {
+        if !self.pending.is_sent_in(id, in_term) {
+            return;
+        }
+        if self.pending.take_back(id) {
+            return self.send_unsent();
+        }
+        if let Some(waiter) = self.pending.remove(id) {
+            self.give_up(waiter, Refusal::Timeout);
+        }
+    }
+
     /// Withdraws the write of a caller that has gone. If it were proposed later, it could overwrite
     /// what that caller has written since.
     pub(super) fn handle_call_ended(&mut self, token: Token) {

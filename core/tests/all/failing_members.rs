@@ -4,11 +4,13 @@ use quorate_core::auth::AuthInfo;
 use quorate_core::error::Refusal;
 use quorate_core::ids::{MemberId, RequestId, Token};
 use quorate_core::in_memory::Cluster;
-use quorate_core::member::{Note, ReplicaInput, ReplicaOutput, StateInput, ToReplica, Unfit};
+use quorate_core::member::{
+    Note, ReplicaInput, ReplicaOutput, StateInput, ToReplica, ToState, Unfit,
+};
 use quorate_core::peer::Message;
 use quorate_core::{Machine as _, Request};
 use quorate_proto::etcdserverpb::{MoveLeaderRequest, PutRequest};
-use quorate_proto::raftpb::MessageType;
+use quorate_proto::raftpb::{self, MessageType};
 
 use crate::failover::{IDS, led, ms};
 use crate::raft_net::Net;
@@ -205,4 +207,62 @@ fn forwarded_write_expires_before_its_call_fails() {
     assert_eq!([6_900, 8_000].map(|ms| late_put_takes_effect(ms, None, true)), [true, false]);
     assert_eq!([800, 1_000].map(|ms| late_put_takes_effect(ms, Some(1_000), true)), [true, false]);
     assert!(late_put_takes_effect(8_000, None, false), "an older leader takes it, as etcd does");
+}
+
+/// A follower forwards a put, and the leader gets none of its messages until `silence_ms` have
+/// passed. Returns the put's answer, and how often it was applied.
+fn put_before_silence(silence_ms: u64, is_given_up: bool, leader_knows: bool) -> (bool, i64) {
+    let mut cluster = led(3, |it| it.expires_proposals = leader_knows || it.member != IDS[0]);
+    cluster.set_route(move |packet| Some(ms(if packet.from == IDS[1] { silence_ms } else { 1 })));
+    let put = PutRequest { key: "old".into(), ..PutRequest::default() };
+    let before = cluster.member(IDS[0]).view().kv().revision();
+    let token = cluster.member(IDS[1]).request(Request::Put(put));
+    cluster.advance(ms(silence_ms - 1));
+    if is_given_up {
+        let now = cluster.now();
+        cluster.member(IDS[1]).state.handle(now, StateInput::CallEnded { token });
+    }
+    cluster.heal();
+    cluster.advance(ms(10));
+    let answer = cluster.member(IDS[1]).outbox.responses.remove(&token).unwrap();
+    cluster.advance(ms(10_000));
+    (answer.is_ok(), cluster.member(IDS[0]).view().kv().revision().0 - before.0)
+}
+
+#[test]
+fn write_from_before_a_silence_is_dropped_if_its_caller_has_gone() {
+    for silence_ms in [1_500, 3_000, 6_000] {
+        assert_eq!(put_before_silence(silence_ms, true, true), (false, 0), "{silence_ms} ms");
+    }
+    assert_eq!(put_before_silence(3_000, true, false), (true, 1), "an older leader takes it");
+}
+
+#[test]
+fn write_from_before_a_silence_is_applied_once_if_its_caller_waits() {
+    for silence_ms in [500, 1_000, 1_500, 3_000, 6_000] {
+        assert_eq!(put_before_silence(silence_ms, false, true), (true, 1), "{silence_ms} ms");
+    }
+}
+
+#[test]
+fn follower_takes_back_no_more_proposals_than_it_has_forwarded() {
+    let (mut net, leader) = Net::led(3, |config| config.expires_proposals = true);
+    let follower = leader % 3 + 1;
+    net.submit(follower, 1, "forwarded");
+    net.run(1);
+    net.seen.clear();
+    let message = raftpb::Message {
+        r#type: MessageType::MsgProp.into(),
+        from: leader,
+        to: follower,
+        term: net.member(leader).role.term.get(),
+        reject: true,
+        entries: vec![raftpb::Entry::default(); 100],
+        ..raftpb::Message::default()
+    };
+    net.inject(follower, message);
+    let is_return = |(_, output): &&(u64, ReplicaOutput)| {
+        matches!(output, ReplicaOutput::ToState(ToState::ProposalReturned { .. }))
+    };
+    assert_eq!(net.seen.iter().filter(is_return).count(), 1);
 }

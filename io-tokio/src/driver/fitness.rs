@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::member::Unfit;
-use quorate_core::redirects::Redirects;
+use quorate_core::redirects::{Redirects, Resets};
 use quorate_core::time::{Duration, Time};
 use tokio::sync::watch;
 
@@ -41,6 +41,8 @@ pub(crate) struct SharedFitness {
     pub(crate) unfit: watch::Sender<Option<Unfit>>,
     /// Locked only while the member is unfit.
     pub(crate) redirects: Mutex<Redirects>,
+    /// When gateways may reset their connections, because they no longer reach this member.
+    pub(crate) resets: Mutex<Resets>,
     /// The watches of the health service, counted by connection.
     pub(crate) health_watches: Mutex<BTreeMap<u64, usize>>,
     /// Signalled by the replica's loop about once per heartbeat interval.

@@ -6,15 +6,19 @@
 //! ```
 //!
 //! A caller needs no permission: it learns only about connections from its own host. What it
-//! reports affects only those connections, and only at a member that cannot serve.
+//! reports affects only those connections, and only calls that have to wait.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use http::{Extensions, HeaderMap};
 use quorate_core::ids::Revision;
-use quorate_core::redirects::{GatewayQuestion, GatewayReport, Library, Price, ResumePoints};
+use quorate_core::redirects::{
+    GatewayQuestion, GatewayReport, Library, Price, Redirects, ResumePoints,
+};
+use quorate_core::time::Time;
 use quorate_proto::etcdserverpb::WatchResponse;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
@@ -110,9 +114,36 @@ impl Gateways {
                 connections().flat_map(|from| streams.open.range((from, 0)..(from, u64::MAX)));
             GatewayReport::new(revision.0, open.take(LOOKED_AT_MAX).map(price))
         };
+        {
+            let (now, mut resets) = (core.now(), core.fitness().resets.lock());
+            for from in connections() {
+                resets.handle_named(now, from, report.price_at(from.port()));
+            }
+        }
         let mut metadata = MetadataMap::new();
         metadata.insert_bin(GATEWAY_REPORT, MetadataValue::from_bytes(&report.encode()));
         Some(metadata)
+    }
+}
+
+/// Resolves when a gateway may have reset the connection of the call that begins now, although
+/// this member has not heard of that.
+pub(super) async fn until_unheard_reset(core: &CoreHandle) {
+    let fitness = core.fitness();
+    if !fitness.resets.lock().has_connections() {
+        return pending().await;
+    }
+    let Some(from) = ConnectionNumber::here().address() else { return pending().await };
+    let arrived_at = core.now();
+    fitness.next_pulse().await;
+    loop {
+        let due = fitness.resets.lock().withdrawal_of(from, arrived_at);
+        let left = due.unwrap_or(Time::FAR).since(core.now());
+        if left.is_zero() {
+            return;
+        }
+        // The next question may name this connection for the first time, or with a lower price.
+        tokio::time::sleep(left.min(Redirects::INTERVAL)).await;
     }
 }
 

@@ -187,8 +187,14 @@ impl ServiceContext {
         waits: &mut Waits,
     ) -> Result<Response, Status> {
         let who = self.identify(credentials).await;
-        let input_end = InputEnd::wait_here();
-        let answer = self.core.request_until(who, request, credentials.deadline, input_end).await;
+        let has_gone = async {
+            tokio::select! {
+                biased;
+                () = InputEnd::wait_here() => {}
+                () = gateways::until_unheard_reset(&self.core) => {}
+            }
+        };
+        let answer = self.core.request_until(who, request, credentials.deadline, has_gone).await;
         let (response, waited) = answer.map_err(|refusal| {
             if is_failure(refusal) {
                 self.metrics.proposals_failed.add(1);

@@ -13,13 +13,14 @@ use quorate_core::Request;
 use quorate_core::error::Refusal;
 use quorate_core::ids::{StreamId, Token};
 use quorate_core::member::{Note, StateInput};
-use quorate_core::redirects::{self, Attempt, Kind, Redirects};
+use quorate_core::redirects::{self, Attempt, Kind, Price, Redirects, Resets};
 use quorate_core::time::{Duration, Time};
 
-use super::settings::{ClientSettings, Connections, GATEWAY, Route};
+use super::settings::{ClientSettings, Connections, GATEWAY, GATEWAY_HOST, Route};
 use super::{CallPurpose, OpenCall, ToClient, ToMember};
 use crate::world::driver::{Event, MILLISECOND, World};
 use crate::world::factory::Factory;
+use crate::world::network::Place;
 use crate::world::observe::{CallId, Observer, Operation, Outcome, Verdict};
 use crate::world::plan::Setup;
 use crate::world::queue::Class;
@@ -43,6 +44,7 @@ pub(crate) struct Attempts {
 #[derive(Default)]
 pub(super) struct RedirectState {
     redirects: Redirects,
+    resets: Resets,
     connections: Connections,
     /// Calls that wait for this member to be fit, and the time on its clock at which they give up.
     held: BTreeMap<CallId, (Time, Operation)>,
@@ -259,6 +261,31 @@ impl<F: Factory, O: Observer> World<F, O> {
         if is_unfit {
             self.probe_as_gateway(node, clock);
             self.end_admitted(node, clock);
+        }
+        if self.has_mixed_clients() && GATEWAY_HOST < self.clients.count() {
+            self.follow_gateway(node, clock);
+        }
+    }
+
+    /// Withdraws the writes whose gateway has not reached this member for long, because of a pause
+    /// or a cut. Then lets the gateway name its connection, if it can.
+    fn follow_gateway(&mut self, node: usize, clock: Time) {
+        let clients = &mut self.clients;
+        let resets = &clients.screens[&node].resets;
+        let is_due = |attempt: &mut Attempt| {
+            let due = attempt.from.and_then(|from| resets.withdrawal_of(from, attempt.at));
+            attempt.kind == Kind::Write && due.is_some_and(|due| due <= clock)
+        };
+        let mut withdrawn = Vec::new();
+        for (call, open) in clients.calls.iter_mut().filter(|(_, open)| open.node == node) {
+            withdrawn.extend(open.admitted.take_if(is_due).map(|_| Token(call.0)));
+        }
+        for token in withdrawn {
+            self.count_fired("write-withdrawn");
+            self.give_state(node, StateInput::CallEnded { token });
+        }
+        if !self.network.is_cut(self.now(), Place::Client(GATEWAY_HOST), Place::Member(node)) {
+            self.screen_at(node).resets.handle_named(clock, GATEWAY, Price::Nothing);
         }
     }
 

@@ -20,6 +20,8 @@ use crate::world::plan::Setup;
 
 /// The address from which the connections of all clients with a gateway come.
 pub(super) const GATEWAY: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1));
+/// The client on whose host that gateway runs.
+pub(super) const GATEWAY_HOST: usize = 1;
 
 /// How a client reaches the members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,11 +4,13 @@
 use std::fs;
 use std::time::Duration;
 
+use quorate_core::redirects::GatewayQuestion;
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_proto::health::HealthCheckRequest;
 use quorate_proto::health::health_check_response::ServingStatus;
 use quorate_proto::health::health_client::HealthClient;
 use rustix::process::Signal;
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Request};
 
 use crate::hung_disk::start_with_hang_files;
@@ -16,7 +18,9 @@ use crate::support::api::leader_of;
 use crate::support::ctl::Ctl;
 use crate::support::following::Following;
 use crate::support::wire::{Exchange, SILENCE};
-use crate::support::{Cluster, Member, Options, assert_eventually, require_quorate, wait_for};
+use crate::support::{
+    Cluster, Member, Options, assert_eventually, let_pass, require_quorate, wait_for,
+};
 
 const PENDING: &str = "etcd_server_proposals_pending";
 
@@ -146,4 +150,39 @@ fn frozen_member_drops_the_writes_whose_callers_have_gone_meanwhile() {
     member.signal(Signal::CONT);
     api.range_all(false).unwrap();
     assert_eq!(api.put("next", vec![]).unwrap(), revision + 1);
+}
+
+/// Asks a member as a gateway does that has a connection from this port.
+fn name_as_gateway(member: &Member, port: u16) {
+    let question = MetadataValue::from_bytes(&GatewayQuestion::new(false, [port]).encode());
+    let mut request = Request::new(HealthCheckRequest::default());
+    request.metadata_mut().insert_bin("quorate-gateway-question-bin", question);
+    check(member, request);
+}
+
+#[test]
+fn write_that_waited_through_a_silence_is_applied_only_if_its_caller_is_still_there() {
+    require_quorate();
+    let cluster = Cluster::start_steady(2, &[]);
+    let leader = &cluster.members[leader_of(&cluster)];
+    let follower = &cluster.members[1 - leader_of(&cluster)];
+    let api = follower.api();
+    let revision = api.put("first", vec![]).unwrap();
+    name_as_gateway(follower, 1);
+
+    // A frozen leader hears nothing from its follower either, whose proposals wait in a socket.
+    leader.signal(Signal::STOP);
+    let put = |body: &[u8]| Exchange::start(follower.client, "POST /v3/kv/put", "", body);
+    let closed = put(br#"{"key":"YQ=="}"#);
+    let mut reset_unheard = put(br#"{"key":"Yg=="}"#);
+    let mut awaited = put(br#"{"key":"Yw=="}"#);
+    assert_eventually(&3.0, || follower.metric(PENDING));
+    closed.leave();
+    name_as_gateway(follower, reset_unheard.local_port());
+    let_pass(Duration::from_secs(4));
+    leader.signal(Signal::CONT);
+
+    assert_eq!([awaited.status(), reset_unheard.status()], [200, 503]);
+    assert_eventually(&0.0, || follower.metric(PENDING));
+    assert_eq!(api.put("next", vec![]).unwrap(), revision + 2);
 }

@@ -121,7 +121,8 @@ pub(super) struct Hints {
     /// With a heartbeat: the term of the entry that it commits, or 0.
     #[prost(uint64, tag = "9")]
     pub(super) commit_term: u64,
-    /// With an append or a heartbeat: the leader's clock in microseconds, or 0.
+    /// With an append, a heartbeat or proposals: the leader's clock in microseconds, or 0. A
+    /// follower sends the least time that this clock can show.
     #[prost(uint64, tag = "10")]
     pub(super) leader_clock: u64,
     /// With proposals: the time on that clock at which each expires, or 0.

@@ -24,6 +24,7 @@ const EXPECTED: &[&str] = &[
     "replica.barriers.asked",
     "replica.node.election_timeouts.campaign",
     "replica.divergence.queries.sent",
+    "replica.returnable",
     "replica.unsynced.delaying_number",
     "replica.unsynced.emitted",
     // IDs of one run must not be those of another.

@@ -145,10 +145,10 @@ impl Twins {
 /// Whether an input continues something that only the running member has begun.
 fn is_about_one_run(input: &StateInput) -> bool {
     use StateInput::*;
-    use ToState::{BarrierLost, BarrierReached, Committed, TakeSnapshot};
+    use ToState::{BarrierLost, BarrierReached, Committed, ProposalReturned, TakeSnapshot};
     matches!(
         input,
-        FromReplica(Committed { .. } | TakeSnapshot)
+        FromReplica(Committed { .. } | TakeSnapshot | ProposalReturned { .. })
             | FromReplica(BarrierReached { .. } | BarrierLost { .. })
             | Stored { .. }
             | Synced { .. }

@@ -40,6 +40,11 @@ impl Exchange {
         Self { stream: BufReader::new(stream), head: String::new() }
     }
 
+    /// The port from which the connection comes.
+    pub(crate) fn local_port(&self) -> u16 {
+        self.stream.get_ref().local_addr().expect("an open connection").port()
+    }
+
     /// Sends more of the body.
     pub(crate) fn send(&mut self, bytes: &[u8]) {
         self.stream.get_mut().write_all(bytes).expect("the server reads bodies");

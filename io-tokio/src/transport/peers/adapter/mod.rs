@@ -196,8 +196,12 @@ fn encode_raft(mut raft: Box<raftpb::Message>) -> Item {
             return Item { kind: Some(Kind::Suspicion(suspicion)), hints: Some(hints) };
         }
         MessageType::MsgHeartbeatResp => hints.unreached_voter = take(&mut raft.reject_hint),
-        MessageType::MsgProp if raft.entries.iter().any(|entry| entry.index != 0) => {
-            hints.expiries = raft.entries.iter_mut().map(|entry| take(&mut entry.index)).collect();
+        MessageType::MsgProp => {
+            hints.leader_clock = take(&mut raft.request_snapshot);
+            // The entries of a leader's return have IDs in this field.
+            if !raft.reject && raft.entries.iter().any(|entry| entry.index != 0) {
+                hints.expiries = raft.entries.iter_mut().map(|it| take(&mut it.index)).collect();
+            }
         }
         MessageType::MsgApp => {
             hints.previous_entry = take(&mut raft.reject_hint);
@@ -257,6 +261,7 @@ fn with_hints(mut raft: Box<raftpb::Message>, hints: Hints) -> Message {
     match raft.r#type() {
         MessageType::MsgHeartbeatResp if !raft.reject => raft.reject_hint = hints.unreached_voter,
         MessageType::MsgProp => {
+            raft.request_snapshot = hints.leader_clock;
             raft.entries.iter_mut().zip(hints.expiries).for_each(|(entry, at)| entry.index = at);
         }
         MessageType::MsgApp => {

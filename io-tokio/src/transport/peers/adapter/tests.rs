@@ -70,6 +70,19 @@ fn expiries_of_proposals_are_typed() {
     assert_eq!(with_hints(proposals([0, 0]), hints.unwrap()), Message::Raft(proposals([0, 6])));
 }
 
+#[test]
+fn proposals_and_their_return_keep_their_timestamp_and_indexes() {
+    for reject in [false, true] {
+        let entries = vec![raftpb::Entry { index: u64::MAX, ..<_>::default() }];
+        let message =
+            raftpb::Message { entries, reject, request_snapshot: 9, ..raft(MessageType::MsgProp) };
+        let Item { kind, hints } = encode_raft(message.clone().into());
+        let (Some(Kind::Raft(sent)), Some(hints)) = (kind, hints) else { panic!("no hints") };
+        assert_eq!((hints.leader_clock, hints.expiries.is_empty()), (9, reject));
+        assert_eq!(with_hints(sent, hints), Message::Raft(message.into()));
+    }
+}
+
 #[tokio::test]
 async fn all_messages_round_trip_in_both_versions() {
     let mut messages = vec![
