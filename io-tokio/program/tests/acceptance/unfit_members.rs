@@ -23,6 +23,10 @@ use crate::support::{
 };
 
 const PENDING: &str = "etcd_server_proposals_pending";
+const PUTS_BEGUN: &str = concat!(
+    "grpc_server_started_total",
+    r#"{grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"}"#
+);
 
 fn check(member: &Member, request: Request<HealthCheckRequest>) -> ServingStatus {
     let api = member.api();
@@ -176,7 +180,7 @@ fn write_that_waited_through_a_silence_is_applied_only_if_its_caller_is_still_th
     let closed = put(br#"{"key":"YQ=="}"#);
     let mut reset_unheard = put(br#"{"key":"Yg=="}"#);
     let mut awaited = put(br#"{"key":"Yw=="}"#);
-    assert_eventually(&3.0, || follower.metric(PENDING));
+    assert_eventually(&4.0, || follower.metric(PUTS_BEGUN));
     closed.leave();
     name_as_gateway(follower, reset_unheard.local_port());
     let_pass(Duration::from_secs(4));
