@@ -146,8 +146,11 @@ impl CoreHandle {
         let gone = async {
             may_have_gone.await;
             // Some clients close their sending side right after the request, and still wait for
-            // the answer.
-            tokio::time::sleep(grace_ends.since(self.now())).await;
+            // the answer. But after a pause of this process, the caller may have gone long ago, and
+            // the replica holds its proposal for no longer than the grace would last.
+            if !self.fitness().was_paused(self.now()) {
+                tokio::time::sleep(grace_ends.since(self.now())).await;
+            }
         };
         tokio::select! {
             biased;
