@@ -139,11 +139,16 @@ pub(super) async fn until_unheard_reset(core: &CoreHandle) {
     loop {
         let due = fitness.resets.lock().withdrawal_of(from, arrived_at);
         let left = due.unwrap_or(Time::FAR).since(core.now());
-        if left.is_zero() {
+        if !left.is_zero() {
+            // The next question may name this connection for the first time, or with a lower price.
+            tokio::time::sleep(left.min(Redirects::INTERVAL)).await;
+            continue;
+        }
+        if !fitness.was_paused(core.now()) {
             return;
         }
-        // The next question may name this connection for the first time, or with a lower price.
-        tokio::time::sleep(left.min(Redirects::INTERVAL)).await;
+        // A process that was frozen hears of each real reset, and its gateway may have made none.
+        tokio::time::sleep(Redirects::INTERVAL).await;
     }
 }
 
