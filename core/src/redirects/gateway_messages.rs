@@ -2,7 +2,7 @@
 //! cannot be asked. A connection is named by the port from which it comes.
 //!
 //! ```text
-//!   question   has a better member: 1 byte | port: 2 bytes | port | ...         big-endian
+//!   question   other members: 1 byte | port: 2 bytes | port | ...               big-endian
 //!   report     revision: 8 bytes | port: 2 bytes, price: 1 byte | port, price | ...
 //! ```
 
@@ -14,18 +14,30 @@ use super::Price;
 /// The most connections that a message names. With them, it is half of gRPC's limit for metadata.
 const PORTS_MAX: usize = 2_048;
 
+/// What a gateway has besides the member that it asks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OtherMembers {
+    /// It has others, and resets connections if one of them does better.
+    #[default]
+    NoBetter = 0,
+    /// Another member serves, while this one does not.
+    Better = 1,
+    /// It has no other endpoint, and so resets no connection.
+    Absent = 2,
+}
+
 /// A gateway's question to one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayQuestion {
-    /// Whether another member serves, while this one does not.
-    pub has_better_member: bool,
+    /// What the gateway has besides this member.
+    pub others: OtherMembers,
     ports: Vec<u16>,
 }
 
 impl GatewayQuestion {
     /// Takes the ports of the gateway's connections to that member.
-    pub fn new(has_better_member: bool, ports: impl IntoIterator<Item = u16>) -> Self {
-        Self { has_better_member, ports: ports.into_iter().take(PORTS_MAX).collect() }
+    pub fn new(others: OtherMembers, ports: impl IntoIterator<Item = u16>) -> Self {
+        Self { others, ports: ports.into_iter().take(PORTS_MAX).collect() }
     }
 
     /// The connections that it is about.
@@ -36,13 +48,18 @@ impl GatewayQuestion {
     /// Returns the bytes that are sent.
     pub fn encode(&self) -> Vec<u8> {
         let ports = self.ports.iter().flat_map(|port| port.to_be_bytes());
-        [u8::from(self.has_better_member)].into_iter().chain(ports).collect()
+        [self.others as u8].into_iter().chain(ports).collect()
     }
 
     /// Returns `None` if there are no bytes.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let (first, rest) = bytes.split_first()?;
-        Some(Self::new(*first == 1, rest.as_chunks().0.iter().copied().map(u16::from_be_bytes)))
+        let others = match first {
+            1 => OtherMembers::Better,
+            2 => OtherMembers::Absent,
+            _ => OtherMembers::NoBetter,
+        };
+        Some(Self::new(others, rest.as_chunks().0.iter().copied().map(u16::from_be_bytes)))
     }
 }
 
@@ -96,9 +113,10 @@ mod tests {
 
     #[test]
     fn question_is_bounded_and_any_bytes_are_taken() {
-        let question = GatewayQuestion::new(true, [7, 256]);
+        let question = GatewayQuestion::new(OtherMembers::Better, [7, 256]);
         assert_eq!(question.encode(), [1, 0, 7, 1, 0]);
         assert_eq!(GatewayQuestion::parse(&[1, 0, 7, 1, 0, 9]), Some(question));
+        assert_eq!(GatewayQuestion::parse(&[2]).unwrap().others, OtherMembers::Absent);
         assert_eq!(GatewayQuestion::parse(&[]), None);
         assert_eq!(GatewayQuestion::parse(&[0; 9_999]).unwrap().ports().len(), PORTS_MAX);
     }

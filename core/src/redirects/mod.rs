@@ -36,7 +36,7 @@ mod resume_points;
 use alloc::collections::BTreeMap;
 use core::net::SocketAddr;
 
-pub use gateway_messages::{GatewayQuestion, GatewayReport};
+pub use gateway_messages::{GatewayQuestion, GatewayReport, OtherMembers};
 use libraries::SHORT_TROUBLE_MAX;
 pub use libraries::{Library, Price};
 pub use required_leader::LeaderNeed;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use http::{Extensions, HeaderMap};
 use quorate_core::ids::Revision;
 use quorate_core::redirects::{
-    GatewayQuestion, GatewayReport, Library, Price, Redirects, ResumePoints,
+    GatewayQuestion, GatewayReport, Library, OtherMembers, Price, Redirects, ResumePoints,
 };
 use quorate_core::time::Time;
 use quorate_proto::etcdserverpb::WatchResponse;
@@ -100,7 +100,7 @@ impl Gateways {
         let question = GatewayQuestion::parse(&asked.get_bin(GATEWAY_QUESTION)?.to_bytes().ok()?)?;
         let host = ConnectionNumber::here().address()?.ip();
         let connections = || question.ports().iter().map(|port| SocketAddr::new(host, *port));
-        if question.has_better_member {
+        if question.others == OtherMembers::Better {
             let (now, mut redirects) = (core.now(), core.fitness().redirects.lock());
             connections().for_each(|from| redirects.handle_better_member(now, from));
         }
@@ -117,7 +117,7 @@ impl Gateways {
         {
             let (now, mut resets) = (core.now(), core.fitness().resets.lock());
             for from in connections() {
-                resets.handle_named(now, from, report.price_at(from.port()));
+                resets.handle_named(now, from, report.price_at(from.port()), question.others);
             }
         }
         let mut metadata = MetadataMap::new();
@@ -135,20 +135,19 @@ pub(super) async fn until_unheard_reset(core: &CoreHandle) {
     }
     let Some(from) = ConnectionNumber::here().address() else { return pending().await };
     let arrived_at = core.now();
+    let mut last_look = arrived_at;
     fitness.next_pulse().await;
     loop {
+        let now = core.now();
+        fitness.resets.lock().handle_look(now, last_look);
+        last_look = now;
         let due = fitness.resets.lock().withdrawal_of(from, arrived_at);
-        let left = due.unwrap_or(Time::FAR).since(core.now());
-        if !left.is_zero() {
-            // The next question may name this connection for the first time, or with a lower price.
-            tokio::time::sleep(left.min(Redirects::INTERVAL)).await;
-            continue;
-        }
-        if !fitness.was_paused(core.now()) {
+        let left = due.unwrap_or(Time::FAR).since(now);
+        if left.is_zero() {
             return;
         }
-        // A process that was frozen hears of each real reset, and its gateway may have made none.
-        tokio::time::sleep(Redirects::INTERVAL).await;
+        // The next question may name this connection for the first time, or with a lower price.
+        tokio::time::sleep(left.min(Redirects::INTERVAL)).await;
     }
 }
 

@@ -13,7 +13,7 @@ use quorate_core::Request;
 use quorate_core::error::Refusal;
 use quorate_core::ids::{StreamId, Token};
 use quorate_core::member::{Note, StateInput};
-use quorate_core::redirects::{self, Attempt, Kind, Price, Redirects, Resets};
+use quorate_core::redirects::{self, Attempt, Kind, OtherMembers, Price, Redirects, Resets};
 use quorate_core::time::{Duration, Time};
 
 use super::settings::{ClientSettings, Connections, GATEWAY, GATEWAY_HOST, Route};
@@ -45,6 +45,8 @@ pub(crate) struct Attempts {
 pub(super) struct RedirectState {
     redirects: Redirects,
     resets: Resets,
+    /// When the process last asked `resets` about its waiting writes.
+    last_look: Time,
     connections: Connections,
     /// Calls that wait for this member to be fit, and the time on its clock at which they give up.
     held: BTreeMap<CallId, (Time, Operation)>,
@@ -267,9 +269,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// Withdraws the writes whose gateway has not reached this member for long, because of a pause
-    /// or a cut. Then lets the gateway name its connection, if it can.
+    /// Withdraws the writes whose gateway has not reached this member for long. Then lets the
+    /// gateway name its connection, if it can.
     fn follow_gateway(&mut self, node: usize, clock: Time) {
+        let screen = self.screen_at(node);
+        screen.resets.handle_look(clock, screen.last_look);
+        screen.last_look = clock;
         let clients = &mut self.clients;
         let resets = &clients.screens[&node].resets;
         let is_due = |attempt: &mut Attempt| {
@@ -284,9 +289,12 @@ impl<F: Factory, O: Observer> World<F, O> {
             self.count_fired("write-withdrawn");
             self.give_state(node, StateInput::CallEnded { token });
         }
-        if !self.network.is_cut(self.now(), Place::Client(GATEWAY_HOST), Place::Member(node)) {
-            self.screen_at(node).resets.handle_named(clock, GATEWAY, Price::Nothing);
+        if self.network.is_cut(self.now(), Place::Client(GATEWAY_HOST), Place::Member(node)) {
+            return;
         }
+        let is_alone = self.nodes.len() == 1;
+        let others = if is_alone { OtherMembers::Absent } else { OtherMembers::NoBetter };
+        self.screen_at(node).resets.handle_named(clock, GATEWAY, Price::Nothing, others);
     }
 
     fn end_holds(&mut self, node: usize, clock: Time, is_unfit: bool) {

@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use quorate_core::redirects::GatewayQuestion;
+use quorate_core::redirects::{GatewayQuestion, OtherMembers};
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_proto::health::HealthCheckRequest;
 use quorate_proto::health::health_check_response::ServingStatus;
@@ -157,8 +157,8 @@ fn frozen_member_drops_the_writes_whose_callers_have_gone_meanwhile() {
 }
 
 /// Asks a member as a gateway does that has a connection from this port.
-fn name_as_gateway(member: &Member, port: u16) {
-    let question = MetadataValue::from_bytes(&GatewayQuestion::new(false, [port]).encode());
+fn name_as_gateway(member: &Member, port: u16, others: OtherMembers) {
+    let question = MetadataValue::from_bytes(&GatewayQuestion::new(others, [port]).encode());
     let mut request = Request::new(HealthCheckRequest::default());
     request.metadata_mut().insert_bin("quorate-gateway-question-bin", question);
     check(member, request);
@@ -172,7 +172,7 @@ fn write_that_waited_through_a_silence_is_applied_only_if_its_caller_is_still_th
     let follower = &cluster.members[1 - leader_of(&cluster)];
     let api = follower.api();
     let revision = api.put("first", vec![]).unwrap();
-    name_as_gateway(follower, 1);
+    name_as_gateway(follower, 1, OtherMembers::NoBetter);
 
     // A frozen leader hears nothing from its follower either, whose proposals wait in a socket.
     leader.signal(Signal::STOP);
@@ -180,13 +180,36 @@ fn write_that_waited_through_a_silence_is_applied_only_if_its_caller_is_still_th
     let closed = put(br#"{"key":"YQ=="}"#);
     let mut reset_unheard = put(br#"{"key":"Yg=="}"#);
     let mut awaited = put(br#"{"key":"Yw=="}"#);
-    assert_eventually(&4.0, || follower.metric(PUTS_BEGUN));
+    let mut never_reset = put(br#"{"key":"ZA=="}"#);
+    assert_eventually(&5.0, || follower.metric(PUTS_BEGUN));
     closed.leave();
-    name_as_gateway(follower, reset_unheard.local_port());
+    name_as_gateway(follower, reset_unheard.local_port(), OtherMembers::NoBetter);
+    name_as_gateway(follower, never_reset.local_port(), OtherMembers::Absent);
     let_pass(Duration::from_secs(4));
     leader.signal(Signal::CONT);
 
-    assert_eq!([awaited.status(), reset_unheard.status()], [200, 503]);
+    assert_eq!([awaited.status(), never_reset.status(), reset_unheard.status()], [200, 200, 503]);
     assert_eventually(&0.0, || follower.metric(PENDING));
-    assert_eq!(api.put("next", vec![]).unwrap(), revision + 2);
+    assert_eq!(api.put("next", vec![]).unwrap(), revision + 3);
+}
+
+#[test]
+fn frozen_member_keeps_the_write_of_a_gateway_that_has_reset_nothing() {
+    require_quorate();
+    let cluster = Cluster::start_steady(2, &[]);
+    let leader = &cluster.members[leader_of(&cluster)];
+    let follower = &cluster.members[1 - leader_of(&cluster)];
+    name_as_gateway(follower, 1, OtherMembers::NoBetter);
+
+    // The frozen leader keeps the write waiting until the follower is frozen too.
+    leader.signal(Signal::STOP);
+    let mut write = Exchange::start(follower.client, "POST /v3/kv/put", "", br#"{"key":"YQ=="}"#);
+    assert_eventually(&1.0, || follower.metric(PUTS_BEGUN));
+    name_as_gateway(follower, write.local_port(), OtherMembers::NoBetter);
+    follower.signal(Signal::STOP);
+    let_pass(Duration::from_secs(4));
+    follower.signal(Signal::CONT);
+    leader.signal(Signal::CONT);
+
+    assert_eq!(write.status(), 200);
 }

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_core::redirects::{GatewayQuestion, GatewayReport};
+use quorate_core::redirects::{GatewayQuestion, GatewayReport, OtherMembers};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -47,7 +47,7 @@ impl Outage {
 /// The facts that the probes of one endpoint tell its member.
 #[derive(Debug, Default)]
 pub(crate) struct ProbeFacts {
-    pub(crate) has_better_member: bool,
+    pub(crate) others: OtherMembers,
     /// The local ports of the open connections, by which the member recognises them.
     ports: BTreeSet<u16>,
 }
@@ -63,7 +63,7 @@ impl SharedProbeFacts {
 
     pub(crate) fn question(&self) -> GatewayQuestion {
         let facts = self.lock();
-        GatewayQuestion::new(facts.has_better_member, facts.ports.iter().copied())
+        GatewayQuestion::new(facts.others, facts.ports.iter().copied())
     }
 }
 

@@ -74,7 +74,8 @@ impl Monitor {
         let mut probes = self.probes();
         probes.values_mut().for_each(Probe::on_tick);
         let best = probes.values().map(|it| it.fitness.condition()).max().unwrap_or_default();
-        probes.values_mut().for_each(|probe| probe.compare(best));
+        let endpoint_count = probes.len();
+        probes.values_mut().for_each(|probe| probe.compare(endpoint_count, best));
     }
 }
 

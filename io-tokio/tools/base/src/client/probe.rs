@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::redirects::GatewayReport;
+use quorate_core::redirects::{GatewayReport, OtherMembers};
 use quorate_io_tokio::address::Url;
 use quorate_io_tokio::client::internal::{GATEWAY_QUESTION, GATEWAY_REPORT, open_socket};
 use quorate_io_tokio::keep_task_running;
@@ -113,11 +113,17 @@ impl Probe {
         self.report.clone_from(&report);
     }
 
-    /// Takes the best condition of all endpoints, and resets the connections that are due.
-    pub(crate) fn compare(&mut self, best: Condition) {
+    /// Takes the number of all endpoints and their best condition, and resets the connections that
+    /// are due.
+    pub(crate) fn compare(&mut self, endpoint_count: usize, best: Condition) {
         self.fitness.compare(best);
-        let has_better_member = best == Condition::Fit && self.fitness.has_long_been_worse();
-        self.facts.lock().has_better_member = has_better_member;
+        self.facts.lock().others = if endpoint_count == 1 {
+            OtherMembers::Absent
+        } else if best == Condition::Fit && self.fitness.has_long_been_worse() {
+            OtherMembers::Better
+        } else {
+            OtherMembers::NoBetter
+        };
         // An outage grows longer with each tick, so its connections must be woken each time to
         // compare it with their thresholds. Without an outage they are left asleep.
         self.outage.send_if_modified(|known| {

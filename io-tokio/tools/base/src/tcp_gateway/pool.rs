@@ -70,9 +70,10 @@ impl Pool {
         self.remotes.values_mut().for_each(|remote| remote.probe.on_tick());
         self.roster.handle_identities(|url| self.remotes[url].probe.report.identity);
         let best = self.usable().map(|url| self.condition(url)).max().unwrap_or_default();
+        let endpoint_count = self.remotes.len();
         for (url, remote) in &mut self.remotes {
             let is_foreign = self.roster.is_foreign(url);
-            remote.probe.compare(best);
+            remote.probe.compare(endpoint_count, best);
             if is_foreign {
                 remote.probe.reset_connections();
             }
