@@ -10,8 +10,8 @@
 //! gateway names its connections in each [question](super::GatewayQuestion), and resets one only
 //! after a silence that its [`Price`] determines. So the member can count that silence, too.
 //!
-//! A withdrawn write still gets its answer, but it fails if its first attempt is lost. So nothing is
-//! withdrawn for a gateway without another member, or for a silence in which this process was frozen.
+//! A withdrawn write still gets its answer, but it fails if its first attempt is lost. So nothing
+//! is withdrawn for a gateway without another member, or for a silence that a freeze has caused.
 
 use alloc::collections::BTreeMap;
 use core::net::SocketAddr;
