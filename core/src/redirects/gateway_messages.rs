@@ -14,22 +14,22 @@ use super::Price;
 /// The most connections that a message names. With them, it is half of gRPC's limit for metadata.
 const PORTS_MAX: usize = 2_048;
 
-/// What a gateway has besides the member that it asks.
+/// Says whether a gateway has other members than the one that it asks, and whether one does better.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OtherMembers {
-    /// It has others, and resets connections if one of them does better.
+    /// The gateway has other members, and will reset connections once one of them does better.
     #[default]
     NoBetter = 0,
     /// Another member serves, while this one does not.
     Better = 1,
-    /// It has no other endpoint, and so resets no connection.
+    /// The gateway has no other endpoint, and so resets no connection.
     Absent = 2,
 }
 
 /// A gateway's question to one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayQuestion {
-    /// What the gateway has besides this member.
+    /// Says whether the gateway could move its clients to another member.
     pub others: OtherMembers,
     ports: Vec<u16>,
 }
