@@ -9,9 +9,14 @@ import (
 	"time"
 )
 
+// This fault outlasts a lock's TTL, and the wait of a gateway. If it hits the leader, the next one
+// keeps the locks until 6.3 s after its beginning. With a fault of 6 s, the machine's load would
+// therefore decide whether a thawed member passes the renewals on in time.
+const beyondTTL = lockTTL + 500*time.Millisecond
+
 var durations = []time.Duration{
 	500 * time.Millisecond, time.Second, 1500 * time.Millisecond,
-	3 * time.Second, 6 * time.Second, 12 * time.Second,
+	3 * time.Second, beyondTTL, 12 * time.Second,
 }
 
 // Each of these has done harm, so every sample has them.
@@ -23,7 +28,7 @@ var regressions = []scenario{
 	// One increment of Node added 2.
 	{goOnQuorate, gateway, inboundCut, follower, 1500 * time.Millisecond, false},
 	// The gateway's reset ended watches, and Node lost its locks.
-	{goOnQuorate, gateway, frozen, leader, 6 * time.Second, true},
+	{goOnQuorate, gateway, frozen, leader, beyondTTL, true},
 	{goOnQuorate, gateway, vanished, follower, 3 * time.Second, true},
 	// After its thaw, a member executed the writes in connections that were reset.
 	{goOnQuorate, gateway, frozen, follower, 3 * time.Second, false},
