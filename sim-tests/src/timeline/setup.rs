@@ -95,6 +95,7 @@ fn phrase_of_machines(setup: &Setup) -> String {
         Setup::RollBack { node, at, age, .. } => {
             event(node, &format!("is rolled back by {} s", seconds(age)), at.saturating_add(age))
         }
+        Setup::AskStatus { node, at } => event(node, "is asked for the status", at),
         Setup::Arrive { node, at } => event(node, "comes", at),
         Setup::Move { node, at, .. } => event(node, "moves", at),
         Setup::Copy { node, at, to } => {

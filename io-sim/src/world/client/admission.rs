@@ -16,7 +16,7 @@ use quorate_core::Response;
 use quorate_core::auth::{Credential, Identified};
 use quorate_core::error::Refusal;
 use quorate_core::ids::{LeaseId, StreamId};
-use quorate_core::member::StateInput;
+use quorate_core::member::{Facts, StateInput};
 use quorate_core::time::{Duration, Time};
 use quorate_core::usage::{Client, Decision, Demand, Ending, Limiter, Part, Refused, Ticket};
 use quorate_proto::etcdserverpb as pb;
@@ -73,6 +73,19 @@ struct Watches {
     /// The creations without a response, in order.
     asked: VecDeque<Result<Option<CallContext>, Refused>>,
     open: BTreeMap<i64, CallContext>,
+}
+
+impl Admissions {
+    /// Panics if the limiter reports a watch that has ended, which would use up a limit for good.
+    fn check_watches(&self, facts: &Facts) {
+        let count = |watches: &Watches| (watches.asked.len() + watches.open.len()) as u64;
+        let open: u64 = self.streams.values().map(count).sum();
+        let held: u64 = self.limiter.held().values().map(|held| held.watches).sum();
+        assert!(held <= open, "clients are said to hold {held} of {open} watches");
+        for status in self.limiter.status(facts) {
+            assert!(status.watches <= held, "a limit counts more than {held} watches: {status:?}");
+        }
+    }
 }
 
 fn address_of(client: usize) -> Ipv4Addr {
@@ -133,6 +146,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             own.swept_at = clock;
             own.swept_version = facts.limits().version();
             own.limiter.sweep(facts);
+            own.check_watches(facts);
         }
         let CallContext { number, client, ref user, timeout, ref demand, ref mut ticket } =
             *context;

@@ -15,6 +15,7 @@ mod admission;
 mod calls;
 mod compose;
 mod extreme;
+mod gateway;
 mod locker;
 mod redirects;
 pub(crate) mod request;
@@ -147,6 +148,8 @@ pub(crate) struct Stream {
     is_broken: bool,
     /// As for a call.
     admitted: Option<Attempt>,
+    /// `None` unless it comes through the gateway.
+    followed: Option<gateway::FollowedWatches>,
 }
 
 /// All clients, numbered: workers, watchers, lease clients, the operator, and the auth admin if

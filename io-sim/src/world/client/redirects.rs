@@ -13,14 +13,14 @@ use quorate_core::Request;
 use quorate_core::error::Refusal;
 use quorate_core::ids::{StreamId, Token};
 use quorate_core::member::{Note, StateInput};
-use quorate_core::redirects::{self, Attempt, Kind, OtherMembers, Price, Redirects, Resets};
+use quorate_core::redirects::{self, Attempt, Kind, Redirects};
 use quorate_core::time::{Duration, Time};
 
-use super::settings::{ClientSettings, Connections, GATEWAY, GATEWAY_HOST, Route};
+use super::gateway::GatewayState;
+use super::settings::{ClientSettings, Connections, Route};
 use super::{CallPurpose, OpenCall, ToClient, ToMember};
 use crate::world::driver::{Event, MILLISECOND, World};
 use crate::world::factory::Factory;
-use crate::world::network::Place;
 use crate::world::observe::{CallId, Observer, Operation, Outcome, Verdict};
 use crate::world::plan::Setup;
 use crate::world::queue::Class;
@@ -43,19 +43,11 @@ pub(crate) struct Attempts {
 /// One process's record of the clients that it may send away.
 #[derive(Default)]
 pub(super) struct RedirectState {
-    redirects: Redirects,
-    resets: Resets,
-    /// When the process last asked `resets` about its waiting writes.
-    last_look: Time,
+    pub(super) redirects: Redirects,
+    pub(super) gateway: GatewayState,
     connections: Connections,
     /// Calls that wait for this member to be fit, and the time on its clock at which they give up.
     held: BTreeMap<CallId, (Time, Operation)>,
-}
-
-impl RedirectState {
-    fn is_unfit(&self) -> bool {
-        self.redirects.unfit_since(Kind::Watch).is_some()
-    }
 }
 
 /// The kind of a call that needs the cluster.
@@ -83,7 +75,12 @@ impl<F: Factory, O: Observer> World<F, O> {
         self.setup.contains(&Setup::MixedClients {})
     }
 
-    fn screen_at(&mut self, node: usize) -> &mut RedirectState {
+    pub(super) fn is_unfit(&self, node: usize) -> bool {
+        let screen = self.clients.screens.get(&node);
+        screen.is_some_and(|screen| screen.redirects.unfit_since(Kind::Watch).is_some())
+    }
+
+    pub(super) fn screen_at(&mut self, node: usize) -> &mut RedirectState {
         self.clients.screens.entry(node).or_default()
     }
 
@@ -255,46 +252,15 @@ impl<F: Factory, O: Observer> World<F, O> {
     /// After a turn, a member decides on the calls that it holds or has admitted.
     pub(crate) fn review_clients(&mut self, node: usize) {
         let Some(screen) = self.clients.screens.get(&node) else { return };
-        let is_unfit = screen.is_unfit();
+        let is_unfit = self.is_unfit(node);
         let clock = self.nodes[node].clock.local(self.now());
         if !screen.held.is_empty() {
             self.end_holds(node, clock, is_unfit);
         }
+        self.follow_gateway(node, clock);
         if is_unfit {
-            self.probe_as_gateway(node, clock);
             self.end_admitted(node, clock);
         }
-        if self.has_mixed_clients() && GATEWAY_HOST < self.clients.count() {
-            self.follow_gateway(node, clock);
-        }
-    }
-
-    /// Withdraws the writes whose gateway has not reached this member for long. Then lets the
-    /// gateway name its connection, if it can.
-    fn follow_gateway(&mut self, node: usize, clock: Time) {
-        let screen = self.screen_at(node);
-        screen.resets.handle_look(clock, screen.last_look);
-        screen.last_look = clock;
-        let clients = &mut self.clients;
-        let resets = &clients.screens[&node].resets;
-        let is_due = |attempt: &mut Attempt| {
-            let due = attempt.from.and_then(|from| resets.withdrawal_of(from, attempt.at));
-            attempt.kind == Kind::Write && due.is_some_and(|due| due <= clock)
-        };
-        let mut withdrawn = Vec::new();
-        for (call, open) in clients.calls.iter_mut().filter(|(_, open)| open.node == node) {
-            withdrawn.extend(open.admitted.take_if(is_due).map(|_| Token(call.0)));
-        }
-        for token in withdrawn {
-            self.count_fired("write-withdrawn");
-            self.give_state(node, StateInput::CallEnded { token });
-        }
-        if self.network.is_cut(self.now(), Place::Client(GATEWAY_HOST), Place::Member(node)) {
-            return;
-        }
-        let is_alone = self.nodes.len() == 1;
-        let others = if is_alone { OtherMembers::Absent } else { OtherMembers::NoBetter };
-        self.screen_at(node).resets.handle_named(clock, GATEWAY, Price::Nothing, others);
     }
 
     fn end_holds(&mut self, node: usize, clock: Time, is_unfit: bool) {
@@ -306,16 +272,6 @@ impl<F: Factory, O: Observer> World<F, O> {
                 Some(open) => self.let_in(open.client, node, ToMember::Call(call, operation)),
                 None => {}
             }
-        }
-    }
-
-    fn probe_as_gateway(&mut self, node: usize, clock: Time) {
-        let serves = |other: usize| {
-            let is_unfit = self.clients.screens.get(&other).is_some_and(RedirectState::is_unfit);
-            self.nodes[other].serves_clients() && self.resumes_at(other).is_none() && !is_unfit
-        };
-        if self.has_mixed_clients() && (0..self.nodes.len()).any(serves) {
-            self.screen_at(node).redirects.handle_better_member(clock, GATEWAY);
         }
     }
 

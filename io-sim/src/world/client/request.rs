@@ -56,6 +56,9 @@ impl RequestContext<'_> {
                 Request::DeleteRange(delete(key, span, prev == 1))
             }
             ClientCall::Range { .. } => return Some(Operation::Range(self.range(client_call)?)),
+            ClientCall::Txn { key, guard, flags, .. } if flags & UPDATE_OBJECT > 0 => {
+                Request::Txn(self.update_object(key, Guard::of(guard), flags & BEING_DELETED > 0))
+            }
             ClientCall::Txn { .. } => Request::Txn(self.txn(client_call)?),
             ClientCall::Read { key, guard, other, back, flags } => {
                 let mut reads = [self.read(key, 3), self.read(other, 1)];
@@ -229,6 +232,17 @@ impl RequestContext<'_> {
         })
     }
 
+    /// Kubernetes puts an object if the guard holds, and otherwise reads it.
+    fn update_object(&self, number: u64, guard: Guard, is_being_deleted: bool) -> pb::TxnRequest {
+        let value = kubernetes_object(self.call, is_being_deleted).into();
+        let put = pb::PutRequest { key: key(number), value, ..pb::PutRequest::default() };
+        pb::TxnRequest {
+            compare: vec![self.guard(guard, number)],
+            success: vec![op(request_op::Request::RequestPut(put))],
+            failure: vec![op(request_op::Request::RequestRange(self.read(number, 1)))],
+        }
+    }
+
     /// A nested transaction. Its condition concerns a key that the outer transaction has just put,
     /// but must see the previous value.
     fn nested(&self, number: u64, seen: u64, is_deep: bool) -> pb::TxnRequest {
@@ -275,6 +289,29 @@ impl RequestContext<'_> {
             target: target.into(),
         }
     }
+}
+
+/// An object that is named after its call. Kubernetes stores its own kinds as protobuf, and custom
+/// resources as JSON.
+fn kubernetes_object(call: u64, is_being_deleted: bool) -> Vec<u8> {
+    const NAME: u32 = 1;
+    const DELETION_TIMESTAMP: u32 = 9;
+    const METADATA: u32 = 1;
+    const RAW_OBJECT: u32 = 2;
+    if call.is_multiple_of(2) {
+        let deletion = if is_being_deleted { r#","deletionTimestamp":"2027""# } else { "" };
+        return format!(r#"{{"metadata":{{"name":"v{call}"{deletion}}}}}"#).into();
+    }
+    let field = |number, content: Vec<u8>| {
+        let mut encoded = Vec::new();
+        prost::encoding::bytes::encode(number, &content, &mut encoded);
+        encoded
+    };
+    let mut metadata = field(NAME, format!("v{call}").into());
+    if is_being_deleted {
+        metadata.extend(field(DELETION_TIMESTAMP, Vec::new()));
+    }
+    [b"k8s\0".to_vec(), field(RAW_OBJECT, field(METADATA, metadata))].concat()
 }
 
 pub(super) fn op(request: request_op::Request) -> pb::RequestOp {

@@ -11,15 +11,15 @@
 //! one endpoint have all.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use quorate_core::redirects::{Library, Redirects};
 use quorate_core::time::{Duration, Time};
 
 use crate::world::plan::Setup;
 
-/// The address from which the connections of all clients with a gateway come.
-pub(super) const GATEWAY: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1));
+/// The address of the gateway. The port of each of its connections is the number of the client.
+pub(super) const GATEWAY_IP: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// The client on whose host that gateway runs.
 pub(super) const GATEWAY_HOST: usize = 1;
 
@@ -51,7 +51,7 @@ impl ClientSettings {
         }
         let others = [Library::Other, Library::Java, Library::Node];
         let library = if client % 5 < 3 { Library::Go } else { others[client / 5 % 3] };
-        let from = (client % 6 == 1).then_some(GATEWAY);
+        let from = (client % 6 == 1).then(|| SocketAddr::new(GATEWAY_IP, client as u16));
         Self { library, route, from, tells_deadlines: client % 4 < 2 }
     }
 }

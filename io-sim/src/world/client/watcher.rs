@@ -16,6 +16,7 @@ use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 
 use super::extreme::number;
 use super::request::key;
+use super::settings::ClientSettings;
 use super::{
     Class, ClientId, Event, MILLISECOND, Observation, Observer, Rng, Shape, Stream, ToMember, World,
 };
@@ -85,6 +86,11 @@ impl Watcher {
             frame_bytes_max: if rng.one_in(2) { 200 } else { super::FRAME_BYTES_MAX },
             chooses_extremes: shape.extremes > 0,
         }
+    }
+
+    /// The revision at which its main watch would resume, if that watch is open.
+    pub(super) fn resumes_at(&self) -> Option<i64> {
+        self.main.map(|_| self.seen + 1)
     }
 
     fn request(&self) -> pb::WatchCreateRequest {
@@ -348,7 +354,8 @@ impl<F: Factory, O: Observer> World<F, O> {
         let frame_bytes_max = watcher.map_or(super::FRAME_BYTES_MAX, |it| it.frame_bytes_max);
         let user = watcher.map(|it| it.user).filter(|user| *user > 0).map(user_name);
         let (up, down, is_broken, admitted) = Default::default();
-        let open = Stream { client, node, up, down, is_broken, admitted };
+        let followed = ClientSettings::of(client, &self.setup).from.map(|_| Default::default());
+        let open = Stream { client, node, up, down, is_broken, admitted, followed };
         self.clients.streams.insert(stream, open);
         let member = self.nodes[node].id();
         let client_id = ClientId(client as u32);
@@ -369,6 +376,10 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     pub(super) fn take_frame(&mut self, client: usize, stream: StreamId, frame: pb::WatchResponse) {
+        if let Some(Stream { followed: Some(followed), .. }) = self.clients.streams.get_mut(&stream)
+        {
+            followed.frames_under_way -= 1;
+        }
         let Some(number) = self.clients.watcher_of(client) else {
             let seen = Observation::Frame {
                 client: ClientId(client as u32),

@@ -63,6 +63,8 @@ pub(crate) enum FollowUp {
     LoseOthers { survivors: u64, downtime: u64 },
     /// Stops the machine, and empties its disk.
     Empty { downtime: u64 },
+    /// Asks the member for the cluster's status again.
+    ShowStatus,
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
@@ -89,6 +91,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                     self.schedule_follow_up(number(node), now.saturating_add(age), follow_up);
                 }
             }
+            Setup::AskStatus { node, .. } => self.begin_status(number(node)),
             _ if setup.changes_limits() => self.begin_limit_change(setup),
             other => self.operate_join(other),
         }
@@ -139,6 +142,7 @@ impl<F: Factory, O: Observer> World<F, O> {
                 }
             }
             FollowUp::Empty { downtime } => self.empty(node, downtime),
+            FollowUp::ShowStatus => self.show_status(node),
         }
     }
 

@@ -148,6 +148,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             Exchange::Answer(input, answer_facts) => {
                 self.note_replies(node, &input, &answer_facts);
                 self.note_shown(node, answer_facts.shown);
+                self.note_news(node, &answer_facts.from);
                 self.nodes[node].host.told_of.extend(answer_facts.known);
                 self.turn_lifecycle(node, Some(input));
             }
@@ -223,6 +224,7 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         let input = match profile {
             Some(profile) => {
+                reached.iter().for_each(|at| self.pass_news_on(node, *at));
                 let mut replies: Vec<_> =
                     reached.iter().map(|at| self.reply(*at, profile)).collect();
                 replies.resize(machines.len().max(1), Reply::Failed(NO_CONNECTION.into()));

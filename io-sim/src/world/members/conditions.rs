@@ -76,19 +76,32 @@ impl<F: Factory, O: Observer> World<F, O> {
         if written == Ok(false) {
             self.note(Some(node), || format!("no space for {work:?}"));
         }
-        written.unwrap_or_else(|what| {
+        self.passes_space_check(node, written)
+    }
+
+    /// Returns whether work was completed, and reports the violation that an error describes.
+    fn passes_space_check(&mut self, node: usize, outcome: Result<bool, String>) -> bool {
+        outcome.unwrap_or_else(|what| {
             let what = format!("member {}: {what}", self.nodes[node].id());
             self.object(Verdict::Correctness, "space", what);
             false
         })
     }
 
-    /// Rewrites the store's files, if their copy fits.
+    /// Rewrites segments, and then the other tables. Returns whether all copies have fitted.
     fn defragment(&mut self, node: usize, work: Work) -> bool {
         let snapshot = self.nodes[node].disk.store.snapshot();
-        let fits = self.write_work(node, work, snapshot.bytes());
+        let mut segments = std::mem::take(&mut self.nodes[node].segments);
+        segments.measure(&snapshot);
+        let is_complete = work == Work::RequestedDefragmentation;
+        let rewritten = segments.defragment(is_complete, |live| self.write_work(node, work, live));
+        let other_tables = snapshot.bytes() - segments.live();
+        let garbage = segments.garbage();
+        self.nodes[node].segments = segments;
+        let fits =
+            self.passes_space_check(node, rewritten) && self.write_work(node, work, other_tables);
         if fits {
-            self.nodes[node].files_bytes = snapshot.bytes();
+            self.nodes[node].files_bytes = snapshot.bytes() + garbage;
             self.give_state(node, StateInput::FilesRewritten { snapshot: Arc::new(snapshot) });
             self.report_size(node);
         }
@@ -102,7 +115,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
         let now = Time(self.now());
         let member = &mut self.nodes[node];
-        let in_use = member.disk.store.snapshot().bytes();
+        let snapshot = member.disk.store.snapshot();
+        member.segments.measure(&snapshot);
+        let in_use = snapshot.bytes();
         if member.space.begins_defragmentation(now, member.files_bytes, in_use) {
             let is_complete = self.defragment(node, Work::AutomaticDefragmentation);
             self.nodes[node].space.end_defragmentation(now, is_complete);

@@ -15,6 +15,7 @@ use quorate_core::start::Flags;
 use crate::world::checks::acknowledged_writes::ElectionRecord;
 use crate::world::checks::spin::BusyLoopDetector;
 use crate::world::faults::impostors::Impostor;
+use crate::world::operations::status_questions::News;
 
 /// The small files of a data directory, and what the simulator notes about it.
 #[derive(Clone, Default)]
@@ -60,6 +61,7 @@ pub(crate) struct Host {
     pub(crate) greeted: BTreeSet<usize>,
     /// The members of which a peer has told this process that it knows another disk.
     pub(crate) told_of: BTreeSet<MemberId>,
+    pub(crate) news: News,
     /// The time for which the next timer of the `Lifecycle` is scheduled; 0 if none is.
     pub(crate) armed: u64,
     /// Incremented whenever the process closes its connections: when it ends, and when it has
@@ -87,6 +89,7 @@ impl Host {
             greets_with: Vec::new(),
             greeted: BTreeSet::new(),
             told_of: BTreeSet::new(),
+            news: News::default(),
             armed: 0,
             run: 0,
             spin: BusyLoopDetector::default(),
@@ -102,6 +105,7 @@ impl Host {
     pub(crate) fn end(&mut self) {
         self.lifecycle = None;
         self.told_of.clear();
+        self.news = News::default();
         self.elections.forget_shown();
         self.close_connections();
     }

@@ -40,6 +40,7 @@ use crate::world::backup::single::Directory;
 use crate::world::backup::writers::RunningBackup;
 use crate::world::bucket::Objects;
 use crate::world::checks::spin::BusyLoopDetector;
+use crate::world::disk::segments::Segments;
 use crate::world::disk::space::Space;
 use crate::world::disk::{Disk, Log, Store};
 use crate::world::factory::Factory;
@@ -175,6 +176,7 @@ pub(crate) struct Node<F: Factory> {
     pub(crate) space: Space,
     /// Bytes of the store's files, including what a rewrite would free.
     pub(crate) files_bytes: u64,
+    pub(crate) segments: Segments,
     /// Repairs that the member has completed since its start.
     pub(crate) repairs: u32,
     /// A read of its state that will fail, or has failed; until the repair.
@@ -233,6 +235,7 @@ impl<F: Factory> Node<F> {
             backlog: Objects::default(),
             space: Space::default(),
             files_bytes: 0,
+            segments: Segments::default(),
             repairs: 0,
             read_fault: None,
             conf_state_index: ConfStateIndex::default(),
@@ -341,6 +344,7 @@ impl<F: Factory> Node<F> {
         self.log_is_from_etcd = original.log_is_from_etcd;
         self.begun_at = original.begun_at;
         self.files_bytes = original.files_bytes;
+        self.segments = original.segments.clone();
         self.disk.log = disk.log.synced();
         self.disk.store.crash(self.disk.pace.rng(), Some(disk.store.snapshot()));
     }

@@ -112,6 +112,7 @@ impl<F: Factory, O: Observer> World<F, O> {
             }
             StateOutput::Stream { stream, mut frame } => {
                 self.follow_frame(node, stream, &mut frame);
+                self.follow_for_gateway(stream, &frame);
                 self.pass_on(node, stream, ToClient::Frame { stream, frame });
             }
             StateOutput::Publish(view) => self.publish(node, view),

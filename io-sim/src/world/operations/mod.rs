@@ -7,5 +7,6 @@ pub(super) mod limit_changes;
 pub(super) mod membership;
 pub(super) mod operator;
 pub(super) mod remedies;
+pub(super) mod status_questions;
 pub(super) mod upkeep;
 pub(super) mod wrong_requests;

@@ -55,7 +55,8 @@ worded_enum! {
             /// Another key.
             other,
             /// Bits: 1 also put the other key, 2 delete a range if the guard fails, 4 nest, 8 nest
-            /// deeper, 16 put a key twice, 32 read an old revision.
+            /// deeper, 16 put a key twice, 32 read an old revision. With 64, it only replaces an
+            /// object as Kubernetes does, and with 128 that object is being deleted.
             flags,
             /// The lease the keys are attached to.
             lease,

@@ -49,6 +49,8 @@ pub(super) enum Stream {
     Insisting,
     WorstDay,
     StoreLag,
+    Statuses,
+    Updates,
 }
 
 impl Stream {

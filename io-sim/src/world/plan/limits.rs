@@ -5,8 +5,8 @@
 //! faults end.
 
 use super::generate::{Stream, UPKEEP_MS, draw_auth_changes, draw_times, sometimes};
-use super::numbers::{Bound, YES};
-use super::{Schedule, Setup};
+use super::numbers::{BEING_DELETED, Bound, Guard, NEWEST, NO_LEASE, UNSORTED, UPDATE_OBJECT, YES};
+use super::{ClientCall, Plan, Schedule, Setup, TimedCall};
 use crate::world::driver::SECOND;
 use crate::world::rng::Rng;
 
@@ -14,6 +14,8 @@ use crate::world::rng::Rng;
 const NAMES: u64 = 4;
 /// Number of users besides root in most seeds with limits, so that one user could harm another.
 const USERS: u64 = 3;
+/// Number of keys that are updated as objects. It is small, so that each is updated several times.
+const UPDATED_KEYS: u64 = 12;
 
 /// Whether a seed has limits. The divisor is prime, so that such seeds are spread evenly over the
 /// test shards and over the seeds with `--join`.
@@ -53,6 +55,37 @@ impl Schedule {
         for _ in 0..*rng.pick(&[0, 0, 1, 2]) {
             self.add_release_without_limits(rng);
         }
+        self.add_updates(&mut Stream::Updates.rng(self.plan.seed));
+    }
+
+    /// Lets workers read and update objects as Kubernetes does. A few such updates may pass a limit
+    /// of stored bytes.
+    fn add_updates(&mut self, rng: &mut Rng) {
+        let Plan { shape, client_calls, .. } = &mut self.plan;
+        for at in draw_times(SECOND, shape, rng) {
+            let worker = rng.below(shape.workers);
+            let key = rng.below(shape.keys.min(UPDATED_KEYS));
+            let read = ClientCall::Range {
+                key,
+                span: 1,
+                limit: 0,
+                back: NEWEST,
+                flags: 0,
+                sort: UNSORTED,
+                bounds: 0,
+            };
+            let update = ClientCall::Txn {
+                key,
+                guard: Guard::Unchanged as u64,
+                other: key,
+                flags: UPDATE_OBJECT | (rng.flag() * BEING_DELETED),
+                lease: NO_LEASE,
+                put_flags: 0,
+            };
+            let calls = [read, update].map(|client_call| TimedCall { at, worker, client_call });
+            client_calls.extend(calls);
+        }
+        client_calls.sort_by_key(|it| it.at);
     }
 
     /// Lets a machine start with a release without limits, or be downgraded to one, and be upgraded

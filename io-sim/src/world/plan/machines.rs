@@ -62,6 +62,14 @@ impl Schedule {
         }
     }
 
+    /// The first machine is asked more often, so that its old answers are put to the test.
+    pub(super) fn add_status_questions(&mut self, rng: &mut Rng) {
+        for at in draw_times(sometimes(4, &[1, 4, 10], rng) * SECOND, &self.plan.shape, rng) {
+            let node = rng.flag() * rng.below(self.plan.machines() as u64);
+            self.setup.push(Setup::AskStatus { node, at });
+        }
+    }
+
     /// Adds this at random times and machines, in one of `n` seeds.
     fn add_now_and_then(
         &mut self,

@@ -197,6 +197,8 @@ pub(crate) const NESTED: u64 = 4;
 pub(crate) const NESTED_TWICE: u64 = 8;
 pub(crate) const KEY_TWICE: u64 = 16;
 pub(crate) const OLD_READ: u64 = 32;
+pub(crate) const UPDATE_OBJECT: u64 = 64;
+pub(crate) const BEING_DELETED: u64 = 128;
 
 /// Number of fields by which a range can be sorted.
 pub(crate) const SORT_TARGETS: u64 = SortTarget::Value as u64 + 1;

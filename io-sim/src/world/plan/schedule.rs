@@ -439,6 +439,13 @@ worded_enum! {
             /// The time.
             at,
         }
+        /// Without `--join`, the operator asks a member for the cluster's status.
+        AskStatus "ask-status" {
+            /// The machine.
+            node,
+            /// The time.
+            at,
+        }
     }
 }
 
@@ -468,6 +475,7 @@ impl Setup {
             | Self::LoseMajority { at, .. }
             | Self::MountLate { at, .. }
             | Self::TestCopy { at, .. }
+            | Self::AskStatus { at, .. }
             | Self::AddByHand { at } => Some(at),
             _ => None,
         }

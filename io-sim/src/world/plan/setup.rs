@@ -63,6 +63,8 @@ impl Schedule {
             schedule.add_insisting_fault(&mut Stream::Insisting.rng(seed));
         } else if has_join(seed) {
             schedule.add_worst_day(&mut Stream::WorstDay.rng(seed));
+        } else {
+            schedule.add_status_questions(&mut Stream::Statuses.rng(seed));
         }
         if has_limits(seed) {
             schedule.add_limits();

@@ -17,6 +17,7 @@
 
 mod drive;
 pub mod log;
+pub(crate) mod segments;
 pub(crate) mod space;
 pub mod store;
 

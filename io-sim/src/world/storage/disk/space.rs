@@ -14,7 +14,7 @@ use crate::world::rng::Rng;
 
 const TOTAL_BYTES: u64 = 1 << 50;
 /// Bytes on the disk for each byte of a simulated store, which is tiny beside the budget's limits.
-const SCALE: u64 = 4 << 10;
+pub(super) const SCALE: u64 = 4 << 10;
 /// Number of pieces in which work is written.
 const PIECES: u64 = 8;
 
