@@ -36,7 +36,7 @@ var (
 	logsPath  = flag.String("logs", "target/applications/logs", "folder for logs and histories")
 	selection = flag.String("run", "", "regular expression that selects scenarios by name")
 	isListing = flag.Bool("list", false, "only name the scenarios")
-	jobs      = flag.Int64("jobs", 4, "scenarios at once; a costly one counts as four")
+	jobs      = flag.Int64("jobs", 4, "scenarios at once; costly ones count as two or four")
 
 	longRunTime = flag.Duration("long-run", 0, "run one cluster for this time, such as 10m or 2h")
 	olderPath   = flag.String("older", "", "with -long-run: the program that members begin with")
@@ -123,6 +123,9 @@ func slotsFor(s scenario) int64 {
 		return *jobs
 	case s.suite == othersOnQuorate || s.fault.hasSpares():
 		return min(4, *jobs)
+	case s.isStory():
+		// Its clients need most of a processor. If they starve, they lose locks without any fault.
+		return min(2, *jobs)
 	default:
 		return 1
 	}
