@@ -17,10 +17,13 @@ import (
 // Clients choose their members at random, and a fault hits their calls at random moments. So a
 // story has rounds, and a reference counts as right only while it is right in each of them.
 const (
-	// One finding on Quorate is harm if a reference is right in so many rounds.
-	roundsMax = 12
-	// So many rounds suffice if Quorate has the finding in each.
-	roundsForSteadyHarm = 5
+	// One finding on Quorate is harm if a reference is right in so many rounds. A sweep has dozens
+	// of findings that all variants have now and then, and a dozen rounds would often miss one.
+	roundsMax = 60
+	// Quorate takes part in so many of these rounds.
+	quorateRoundsMax = 12
+	// The rounds end early if Quorate has had the finding again in so many of them.
+	recurrencesForHarm = 4
 )
 
 var references = []suite{goOnEtcd, keepingClients}
@@ -33,8 +36,8 @@ type finding struct {
 	// The references in which the same check has passed in all rounds.
 	RightOn []suite
 	Rounds  int
-	// Whether the check has passed on Quorate in a later round.
-	IsOccasional bool
+	// The later rounds in which the check has failed on Quorate again.
+	Recurrences int
 }
 
 // The gateway cannot know what a silent machine has executed, and must move its clients anyway.
@@ -45,10 +48,7 @@ func (f finding) isAllowed(s scenario) bool {
 func (f finding) isHarm(s scenario) bool { return len(f.RightOn) > 0 && !f.isAllowed(s) }
 
 func (f finding) needsRound(s scenario) bool {
-	if f.IsOccasional {
-		return f.isHarm(s) && f.Rounds < roundsMax
-	}
-	return f.isHarm(s) && f.Rounds < roundsForSteadyHarm
+	return f.isHarm(s) && f.Rounds < roundsMax && f.Recurrences < recurrencesForHarm
 }
 
 func (o outcome) has(f finding) bool {
@@ -131,16 +131,17 @@ func playRound(open []*finding, runOn func(suite) outcome) error {
 func (f finding) dependsOn(name suite) bool {
 	if name == goOnQuorate {
 		// The run that has made the finding is that of the first round.
-		return f.Rounds > 0 && !f.IsOccasional && len(f.RightOn) > 0
+		return f.Rounds > 0 && f.Rounds < quorateRoundsMax && len(f.RightOn) > 0
 	}
 	return slices.Contains(f.RightOn, name)
 }
 
 func (f *finding) learn(name suite, variant outcome) {
 	switch {
-	case name == goOnQuorate && !variant.has(*f):
-		f.IsOccasional = true
-	case variant.has(*f):
+	case !variant.has(*f):
+	case name == goOnQuorate:
+		f.Recurrences++
+	default:
 		f.RightOn = slices.DeleteFunc(f.RightOn, func(it suite) bool { return it == name })
 	}
 }
@@ -156,7 +157,8 @@ func printFindings(selected []scenario, outcomes []outcome) {
 			case f.needsRound(s):
 				verdict = "not decided"
 			case f.isHarm(s):
-				verdict = fmt.Sprint("HARM: right on ", f.RightOn)
+				verdict = fmt.Sprintf("HARM: %d times on Quorate, never on %v",
+					1+f.Recurrences, f.RightOn)
 				harms++
 			case f.isAllowed(s):
 				verdict = "allowed: the library repeats writes"

@@ -78,12 +78,15 @@ func TestFindingIsHarmOnlyIfAReferenceIsRight(t *testing.T) {
 
 // Each variant has a letter for each of its runs: x for the finding, and a dot if it is right.
 func TestChanceIsToldFromHarm(t *testing.T) {
+	right := func(rounds int) string { return strings.Repeat(".", rounds) }
 	for name, test := range map[string]struct{ quorate, etcd, keeping, expected string }{
-		"all have it at times":       {"x.", "......x", ".x", ""},
-		"only Quorate has it, once":  {"x.", "............", "x", "harm"},
+		"all have it at times":       {"x.x...", "......x", ".x", ""},
+		"all have it rarely":         {"x" + right(11), right(59) + "x", "x", ""},
+		"only Quorate has it, once":  {"x" + right(11), right(60), "x", "harm"},
 		"Quorate has it every time":  {"xxxxx", "x", ".....", "harm"},
+		"Quorate has it often":       {"x.x.xx.x", "x", right(8), "harm"},
 		"all have it nearly always":  {"x", ".x", "x", ""},
-		"it is not steady after all": {"xxxx.", "...........x", "x", ""},
+		"it is not steady after all": {"xxxx" + right(7), right(11) + "x", "x", ""},
 	} {
 		runs := map[suite]string{
 			goOnQuorate: test.quorate, goOnEtcd: test.etcd, keepingClients: test.keeping,
