@@ -58,7 +58,7 @@ static TIMES: Mutex<Vec<(Duration, &str)>> = Mutex::new(Vec::new());
 pub struct Test {
     /// The function's path, beginning with the crate.
     pub path: &'static str,
-    /// The reason in `#[ignore]`.
+    /// The reason that the test gives for being ignored.
     pub ignored: Option<&'static str>,
     /// The check in `#[release_tier]`, which the default run has in place of this test.
     pub covered_by: Option<&'static str>,

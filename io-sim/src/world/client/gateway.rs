@@ -30,7 +30,7 @@ use crate::world::observe::{Observer, Verdict};
 #[derive(Default)]
 pub(super) struct GatewayState {
     resets: Resets,
-    /// When the process last asked `resets` about its waiting writes.
+    /// The time at which the process last asked `resets` about its waiting writes.
     last_look: Time,
     next_check: Time,
 }

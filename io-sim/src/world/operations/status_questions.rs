@@ -20,7 +20,7 @@ const PAUSE: u64 = 500 * MILLISECOND;
 /// A member forgets its answers if nobody asks it for this time, or for three election timeouts.
 const KEPT_MIN: Duration = Duration::from_secs(5);
 
-/// What one process has heard of other members.
+/// One process's record of its news of other members.
 #[derive(Default)]
 pub(crate) struct News {
     /// The time of the last news of each member, on the machine's own clock.

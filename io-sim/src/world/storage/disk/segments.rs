@@ -38,7 +38,7 @@ impl Segments {
         let place = self.0.partition_point(|segment| &segment.last_row[..] < row);
         if let Some(segment) = self.0.get_mut(place) {
             segment.live += bytes;
-            // A snapshot may have brought records that this store had never had.
+            // A snapshot may have brought records that this store did not have before.
             segment.written = segment.written.max(segment.live);
             return;
         }
