@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"os"
 	"path/filepath"
 	"slices"
@@ -89,6 +90,10 @@ func compare(s scenario, run func(scenario) outcome) outcome {
 		if err := playRound(open, runOn); err != nil {
 			result.fail("%v", err)
 			return result
+		}
+		for _, f := range result.undecided(s) {
+			log.Printf("%s: after %d of at most %d rounds, %v has not had this finding of %s: %s",
+				s.name(), f.Rounds, roundsMax, f.RightOn, f.Library, f.Problem)
 		}
 	}
 	for _, f := range result.Findings {
