@@ -92,8 +92,8 @@ func compare(s scenario, run func(scenario) outcome) outcome {
 			return result
 		}
 		for _, f := range result.undecided(s) {
-			log.Printf("%s: after %d of at most %d rounds, %v has not had this finding of %s: %s",
-				s.name(), f.Rounds, roundsMax, f.RightOn, f.Library, f.Problem)
+			log.Printf("%s: %s: %q is not decided after round %d of %d; never seen on %v",
+				s.name(), f.Library, f.Problem, f.Rounds, roundsMax, f.RightOn)
 		}
 	}
 	for _, f := range result.Findings {
