@@ -28,8 +28,9 @@ const NO_CONNECTION: &str = "no connection";
 
 /// A message that a member's `Lifecycle` sends or gets.
 pub(crate) enum Exchange {
-    /// Its question, or its profile, arrives at this URL.
-    Question(String, Option<Box<Profile>>),
+    /// Its question, or its profile, arrives at this URL. When it asked, its status called these
+    /// members healthy.
+    Question(String, Option<Box<Profile>>, Vec<MemberId>),
     /// The outcome of that question returns.
     Answer(Input, Box<AnswerFacts>),
     /// The machine of this number connects to it.
@@ -45,6 +46,8 @@ pub(crate) struct AnswerFacts {
     pub(crate) from: Vec<MemberId>,
     /// Those of them that follow the asker and have no defect, each with its last applied entry.
     pub(crate) sound: Vec<(MemberId, LogIndex)>,
+    /// The IDs in the answers, which differ from `from` for impostors.
+    claimed: Vec<MemberId>,
     /// The members that those who answered have known with another disk than the asker's.
     known: Vec<MemberId>,
     shown: Option<ReportedProgress>,
@@ -131,7 +134,8 @@ impl<F: Factory, O: Observer> World<F, O> {
 
     pub(crate) fn ask(&mut self, node: usize, url: String, profile: Option<Box<Profile>>) {
         let at = self.arrival_time(node, self.resolve(&url).first().copied(), ANSWER_MAX / 2);
-        self.schedule_exchange(node, at, Exchange::Question(url, profile));
+        let healthy = self.nodes[node].host.news.healthy.clone();
+        self.schedule_exchange(node, at, Exchange::Question(url, profile, healthy));
     }
 
     /// A message of a member's `Lifecycle` arrives, or one for it.
@@ -144,11 +148,13 @@ impl<F: Factory, O: Observer> World<F, O> {
             return self.schedule_exchange(node, at, exchange);
         }
         match exchange {
-            Exchange::Question(url, profile) => self.answer_at(node, url, profile.as_deref()),
+            Exchange::Question(url, profile, healthy) => {
+                self.answer_at(node, url, profile.as_deref(), &healthy);
+            }
             Exchange::Answer(input, answer_facts) => {
                 self.note_replies(node, &input, &answer_facts);
                 self.note_shown(node, answer_facts.shown);
-                self.note_news(node, &answer_facts.from);
+                self.note_news(node, &answer_facts.claimed);
                 self.nodes[node].host.told_of.extend(answer_facts.known);
                 self.turn_lifecycle(node, Some(input));
             }
@@ -206,8 +212,14 @@ impl<F: Factory, O: Observer> World<F, O> {
         is_sound.then(|| (self.nodes[node].id(), facts.applied))
     }
 
-    /// Lets the processes at that URL answer.
-    fn answer_at(&mut self, node: usize, url: String, profile: Option<&Profile>) {
+    /// Lets the processes at that URL answer. The profile has news of the `healthy` members.
+    fn answer_at(
+        &mut self,
+        node: usize,
+        url: String,
+        profile: Option<&Profile>,
+        healthy: &[MemberId],
+    ) {
         let machines = self.resolve(&url);
         let hangs = |at: &usize| {
             let is_cut_off = *at != node && !self.is_linked(node, *at);
@@ -218,13 +230,16 @@ impl<F: Factory, O: Observer> World<F, O> {
         let reached: Vec<usize> = machines.iter().copied().filter(answers).collect();
         let mut answer_facts = AnswerFacts::default();
         for &at in reached.iter().filter(|at| profile.is_none() || self.knows_profiles(**at)) {
-            answer_facts.from.extend(self.nodes[at].is_up().then(|| self.nodes[at].id()));
+            if self.nodes[at].is_up() {
+                answer_facts.from.push(self.nodes[at].id());
+                answer_facts.claimed.push(self.nodes[at].config.member);
+            }
             answer_facts.sound.extend(self.progress_if_sound(at, self.nodes[node].id()));
             answer_facts.known.extend(self.other_disks_known(at, node));
         }
         let input = match profile {
             Some(profile) => {
-                reached.iter().for_each(|at| self.pass_news_on(node, *at));
+                reached.iter().for_each(|at| self.note_news(*at, healthy));
                 let mut replies: Vec<_> =
                     reached.iter().map(|at| self.reply(*at, profile)).collect();
                 replies.resize(machines.len().max(1), Reply::Failed(NO_CONNECTION.into()));

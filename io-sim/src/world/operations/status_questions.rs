@@ -2,7 +2,8 @@
 //! then.
 //!
 //! The oracle `status` checks that such a member calls another one healthy only after recent news
-//! of it. The news is an answer, or the status that a leader sends with its own questions.
+//! of it. The news is an answer, or the status that a leader sends with its own questions. A status
+//! names each process by the ID that it claims, so the oracle does the same for impostors.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ pub(crate) struct News {
     /// The time of the last news of each member, on the machine's own clock.
     heard_at: BTreeMap<MemberId, Time>,
     /// The members that its last status has called healthy.
-    healthy: Vec<MemberId>,
+    pub(crate) healthy: Vec<MemberId>,
 }
 
 impl<F: Factory, O: Observer> World<F, O> {
@@ -50,7 +51,7 @@ impl<F: Factory, O: Observer> World<F, O> {
     }
 
     fn check_healthy(&mut self, node: usize, now: Time) {
-        let own = self.nodes[node].id();
+        let own = self.nodes[node].config.member;
         let election_timeout = self.nodes[node].config.election_timeout;
         // A member repeats its question after an election timeout, and then waits for the outcome.
         let age_max = KEPT_MIN.max(3 * election_timeout)
@@ -64,14 +65,9 @@ impl<F: Factory, O: Observer> World<F, O> {
         }
     }
 
-    /// Notes that a process gets the answers of these members.
+    /// Notes that a process gets news of these members.
     pub(crate) fn note_news(&mut self, node: usize, members: &[MemberId]) {
         let now = self.nodes[node].clock.local(self.now());
         self.nodes[node].host.news.heard_at.extend(members.iter().map(|member| (*member, now)));
-    }
-
-    /// Notes that a process gets a question, which may carry the status of its asker.
-    pub(crate) fn pass_news_on(&mut self, asker: usize, node: usize) {
-        self.note_news(node, &self.nodes[asker].host.news.healthy.clone());
     }
 }
