@@ -16,6 +16,10 @@ import (
 )
 
 const (
+	// The fault begins this long after the leases. A lock outlives a fault of 3 s only if it was
+	// renewed shortly before, and jetcd's second renewal comes after 2.2 to 2.6 s. If the time
+	// counted from the last lock, a faster server would get its fault before that renewal.
+	leaseAgeAtFault = 3 * time.Second
 	// The load goes on for this long after the fault, so a lock without renewals expires.
 	aftermath = lockTTL + 3*time.Second
 	// After that, the last calls get this time, and so does the event of each watch.
@@ -28,7 +32,8 @@ const (
 type story struct {
 	*trial
 	// The history before this revision is gone.
-	compacted int64
+	compacted   int64
+	leasesBegan time.Time
 	// These are closed when the fault has begun, and when no more calls may begin.
 	faultBegun, stopped chan struct{}
 }
@@ -100,24 +105,27 @@ func (s *story) prepareWorkloads(ctx context.Context, abort func(error)) ([]work
 	for _, l := range libraries {
 		workloads = append(workloads, s.newWorkloads(l)...)
 	}
-	// A lock outlives a fault of 3 s only if it was renewed shortly before. So all leases begin
-	// together, after the slow start of the clients, and have a similar age in every run.
-	steps := []func(workload, context.Context) error{workload.connect, workload.prepare}
-	for _, step := range steps {
-		var running errgroup.Group
-		for _, w := range workloads {
-			running.Go(func() error {
-				if err := step(w, ctx); err != nil {
-					return fmt.Errorf("%s: %w", w.name(), err)
-				}
-				return nil
-			})
-		}
-		if err := running.Wait(); err != nil {
-			return nil, err
-		}
+	// All leases begin together, after the slow start of the clients.
+	if err := forAllWorkloads(ctx, workloads, workload.connect); err != nil {
+		return nil, err
 	}
-	return workloads, nil
+	s.leasesBegan = time.Now()
+	return workloads, forAllWorkloads(ctx, workloads, workload.prepare)
+}
+
+func forAllWorkloads(
+	ctx context.Context, workloads []workload, step func(workload, context.Context) error,
+) error {
+	var running errgroup.Group
+	for _, w := range workloads {
+		running.Go(func() error {
+			if err := step(w, ctx); err != nil {
+				return fmt.Errorf("%s: %w", w.name(), err)
+			}
+			return nil
+		})
+	}
+	return running.Wait()
 }
 
 // Compacts beyond the revision at which the idle watches would resume.
@@ -140,8 +148,9 @@ func (s *story) injectUnderLoad(ctx context.Context, workloads []workload) (bool
 	for _, w := range workloads {
 		running.Go(func() { w.run(callCtx) })
 	}
+	untilFault := max(warmUp, leaseAgeAtFault-time.Since(s.leasesBegan))
 	// A busy machine may have caused an election.
-	if err := errors.Join(sleep(ctx, warmUp), s.assignRole(ctx, s.victim)); err != nil {
+	if err := errors.Join(sleep(ctx, untilFault), s.assignRole(ctx, s.victim)); err != nil {
 		return false, err
 	}
 	hadEffect, err := s.inject(ctx)
