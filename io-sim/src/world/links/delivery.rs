@@ -141,28 +141,32 @@ impl<F: Factory, O: Observer> World<F, O> {
     fn send_snapshot(&mut self, at: u64, transit: MessageInFlight, content: Content) {
         let fault_profile = self.plan.fault_profile;
         let rng = &mut self.nodes[transit.from].rng;
-        let mut rest = content.rows() as u64 * 10_000 + rng.below(200 * MILLISECOND);
+        let transfer = content.rows() as u64 * 10_000 + rng.below(200 * MILLISECOND);
         if rng.hits(fault_profile.image_cut as u32) {
             self.count_fired("snapshot-cut");
             return self.fail_snapshot(transit.from, &transit.message);
         }
+        let mut ends_at = at + transfer;
         if self.phase == Phase::Faults {
-            // A late one must not outlast the faults: meanwhile the leader sends no other.
-            let left = (self.plan.shape.seconds * SECOND).saturating_sub(self.queue.now());
+            let healing = self.plan.healing();
+            let left = healing.saturating_sub(self.queue.now());
             let rng = &mut self.nodes[transit.from].rng;
             let is_late = rng.hits(fault_profile.image_late as u32);
             let is_double = rng.hits(fault_profile.image_twice as u32);
             if is_late {
-                rest += rng.below(left.clamp(1, 20 * SECOND));
+                ends_at += rng.below(left.clamp(1, 20 * SECOND));
                 self.count_fired("snapshot-late");
             }
             if is_double {
-                self.send_copy(rest, &transit, &content);
+                self.send_copy(ends_at - at, &transit, &content);
             }
+            // The end of the faults breaks this connection. Its sender must notice that, because it
+            // sends no other snapshot meanwhile.
+            ends_at = ends_at.min(healing + transfer);
         }
-        self.trouble(transit.to, Trouble::Snapshot, at + rest);
+        self.trouble(transit.to, Trouble::Snapshot, ends_at);
         let event = Event::ArriveSnapshot(Box::new((transit, content)));
-        self.queue.push(at + rest, Class::Network, event);
+        self.queue.push(ends_at, Class::Network, event);
     }
 
     /// Sends a duplicate of a snapshot, slightly earlier or later, without the sender's knowledge.
