@@ -154,14 +154,15 @@ impl<F: Factory, O: Observer> World<F, O> {
             let is_late = rng.hits(fault_profile.image_late as u32);
             let is_double = rng.hits(fault_profile.image_twice as u32);
             if is_late {
+                // A longer delay would lose the snapshot, and its receiver would never see it late.
                 ends_at += rng.below(left.clamp(1, 20 * SECOND));
                 self.count_fired("snapshot-late");
             }
             if is_double {
                 self.send_copy(ends_at - at, &transit, &content);
             }
-            // The end of the faults breaks this connection. Its sender must notice that, because it
-            // sends no other snapshot meanwhile.
+            // The network may hold a snapshot beyond the healing, which breaks its connection. The
+            // sender must learn that soon, because it sends no other snapshot until then.
             ends_at = ends_at.min(healing + transfer);
         }
         self.trouble(transit.to, Trouble::Snapshot, ends_at);
